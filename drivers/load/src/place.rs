@@ -2,7 +2,7 @@
 
 use crate::{Load, NodeLoad, Reason, Wish};
 use dunix_ids::NodeId;
-use dunix_placement::{Placement, PlacementInput, Tie, Tied, place, settle, without};
+use dunix_placement::{Placement, PlacementInput, Tie, Tied, place, settle, stands_out, without};
 use dunix_transport::Mesh;
 use dunix_wire::{
     Topic,
@@ -15,6 +15,8 @@ const PROBE_TIME_MAX: Duration = Duration::from_millis(100);
 
 /// Entries as young as this are as good as an answer.
 const FRESH_MS: u32 = 100;
+/// The same for a node that [`stands_out`].
+const RECENT_MS: u32 = 1000;
 
 /// For so long after a program's end others are expected to come and go.
 const TURNOVER: Duration = Duration::from_secs(5);
@@ -176,12 +178,47 @@ impl Load {
     }
 
     /// Looks for a peer that is better off, even with so many of the programs that run here, which hold so much memory,
-    /// than this node would be without them, and reserves a place there. `None`: none of two was.
-    pub async fn relieve(&self, programs: u32, memory_mib: u32) -> Option<(Placed, Reserved)> {
-        // They compute, and wait for no file or stream; and the CPUs of all nodes are to be used, also by who gives way.
-        let program = Program { is_nice: true, has_begun: true, memory_mib, ..Program::default() };
-        let peers = self.peers(&program);
-        let mut input = self.input(Wish::Best, &program, &peers, &[]);
+    /// than this node would be without them, and reserves a place there unless this one [`stands_out`]. `None`: neither the one that
+    /// seemed best was, nor another.
+    pub async fn relieve(
+        &self,
+        programs: u32,
+        memory_mib: u32,
+    ) -> Option<(Placed, Option<Reserved>)> {
+        let peers = self.peers(&computing(memory_mib));
+        let input = self.input_of_relief(&peers, programs, memory_mib);
+        let Placement::Ask(mut asked) = place(&input) else { return None };
+        let known = self.known_loads(&peers);
+        let (node, why) = settle(&input, &known);
+        let is_recent = |entry: &LoadEntry| entry.node == node && entry.age_ms <= RECENT_MS;
+        if programs == 1
+            && stands_out(&input.own_load, known.iter().filter_map(|(_, load)| *load))
+            && self.peers_load().iter().any(is_recent)
+        {
+            return Some((Placed { node, why }, None));
+        }
+        if node != input.own && !asked.contains(&node) {
+            asked[0] = node;
+        }
+        let (placed, reserved) = self.ask(&input, asked).await;
+        reserved.is_some().then_some((placed, reserved))
+    }
+
+    /// Whether [`Load::relieve`] would find a peer, by what is known without asking.
+    #[must_use]
+    pub fn knows_relief(&self) -> bool {
+        let peers = self.peers(&computing(0));
+        let input = self.input_of_relief(&peers, 1, 0);
+        settle(&input, &self.known_loads(&peers)).0 != input.own
+    }
+
+    fn input_of_relief<'a>(
+        &self,
+        peers: &'a [NodeId],
+        programs: u32,
+        memory_mib: u32,
+    ) -> PlacementInput<'a> {
+        let mut input = self.input(Wish::Best, &computing(memory_mib), peers, &[]);
         input.weights.program_centi = input.weights.program_centi.saturating_mul(programs);
         // They were chosen for being worth their moves.
         input.weights.gib_centi = 0;
@@ -189,9 +226,14 @@ impl Load {
             input.weights = input.weights.reluctant();
         }
         input.own_load = without(self.running_load(), input.weights, memory_mib);
-        let Placement::Ask(asked) = place(&input) else { return None };
-        let (placed, reserved) = self.ask(&input, asked).await;
-        Some((placed, reserved?))
+        input
+    }
+
+    /// The last that was heard of these peers, in the form of answers.
+    fn known_loads(&self, peers: &[NodeId]) -> Vec<(NodeId, Option<NodeLoad>)> {
+        let known = self.peers_load().into_iter();
+        let known = known.filter(|entry| peers.binary_search(&entry.node).is_ok());
+        known.map(|entry| (entry.node, Some(self.peer_load(entry)))).collect()
     }
 
     /// How busy this node is now.
@@ -323,6 +365,11 @@ impl Load {
         let mut places = answers.into_iter().map(|(_, place)| place);
         (Placed { node, why }, places.find(|place| place.node == node))
     }
+}
+
+/// What balancing moves waits for no file or stream; and the CPUs of all nodes are to be used, also by who gives way.
+fn computing(memory_mib: u32) -> Program<'static> {
+    Program { is_nice: true, has_begun: true, memory_mib, ..Program::default() }
 }
 
 fn node_load(entry: &LoadEntry) -> NodeLoad {

@@ -132,6 +132,27 @@ async fn small_differences_are_left_to_new_programs() {
 }
 
 #[tokio::test]
+async fn a_crowd_is_shared_out_without_a_question_for_each() {
+    let segment = Segment::new(3);
+    let processes = [("crowd", 40), ("empty", 0), ("alsoempty", 0)];
+    let processes = processes.map(|(name, running)| Processes::new(name, running));
+    let (loads, runtimes) = start(&segment, processes.each_ref().map(Processes::config)).await;
+    let load = &loads[0].1;
+    let hopes = [load.knows_relief(), loads[1].1.knows_relief()];
+    let (mut underway, mut asked) = (Vec::new(), 0);
+    for host_pid in 1_000_001..=1_000_012 {
+        let (placed, reserved) = load.relieve(1, 0).await.expect("both are better");
+        asked += u32::from(reserved.is_some());
+        underway.push((placed.node, load.departs(host_pid, placed.node, reserved)));
+    }
+    let second = underway.into_iter().filter(|(node, _)| *node == NodeId(2)).count();
+    runtimes.into_iter().for_each(Runtime::shutdown_background);
+    assert_eq!(hopes, [true, false]);
+    // What it knew at first may have been too old.
+    assert!(asked <= 2 && (5..=7).contains(&second), "{asked} asked, {second} at the second");
+}
+
+#[tokio::test]
 async fn programs_leave_a_busy_node_for_an_idle_one() {
     let segment = Segment::new(3);
     let processes = [("busy", 3), ("idle", 0), ("alsobusy", 3)];

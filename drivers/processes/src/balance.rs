@@ -4,6 +4,7 @@
 //! each round: does anybody wait for another node's answers most of the time? --yes--> it moves there
 //!   is memory short? --yes--> the first of the policy's heavy leavers for whom one of two peers has room moves
 //!   does anything here wait for a CPU? --no--> nothing is measured
+//!   is somebody arriving, or the load the same and no peer known to be better? --yes--> nor then, for some rounds
 //!   twice in a row --> what computes, by the kernel's count --> the policy's leavers, one by one:
 //!     two peers are asked --no better--> the round ends
 //!                         --better-----> it moves while the next is looked at; one that cannot is let alone for a while
@@ -36,7 +37,9 @@ const LET_ALONE_MAX: Duration = Duration::from_secs(300);
 /// How long one move is waited for to end, well or not.
 const MOVE_WAIT: Duration = Duration::from_secs(10);
 /// Most moves at a time: on a busy node each of their steps waits for a CPU.
-const MOVES_AT_ONCE: usize = 16;
+const MOVES_AT_ONCE: usize = 32;
+/// Most rounds in a row in which a busy node rests: what it has heard of others may be wrong.
+const RESTS_MAX: u8 = 5;
 /// How long a refusal answers who asked for a move, and asks again because that parked him.
 const REFUSED_FOR: Duration = Duration::from_secs(1);
 
@@ -132,15 +135,20 @@ async fn who_goes_with(
     pid: Pid,
     candidates: &[Candidate],
 ) -> Option<Vec<Candidate>> {
-    if !node.holds_to_here(pid)
-        && let Err(refusal) = node.spread_memory(pid).await
-    {
-        tracing::debug!(%pid, %refusal, "it does not leave those with whom it shares memory");
-    }
-    let sharers = node.sharers_of(&[pid], BTreeMap::new()).await.ok()?;
-    let all: Vec<Pid> = [pid].into_iter().chain(sharers).collect();
-    if all.iter().any(|pid| node.holds_to_here(*pid)) {
+    if node.holds_to_here(pid) {
         return None;
+    }
+    let mut all = vec![pid];
+    // The usual one waits for no other thread: on a busy node that takes long.
+    if !node.shares_nothing(node.look(|state| state.host_pid(pid))?) {
+        if let Err(refusal) = node.spread_memory(pid).await {
+            tracing::debug!(%pid, %refusal, "it does not leave those with whom it shares memory");
+        }
+        let sharers = node.sharers_of(&[pid], BTreeMap::new()).await.ok()?;
+        if sharers.iter().any(|pid| node.holds_to_here(*pid)) {
+            return None;
+        }
+        all.extend(sharers);
     }
     let of = |pid: &Pid| candidates.iter().find(|candidate| candidate.pid == *pid).copied();
     all.iter().map(of).collect()
@@ -150,7 +158,8 @@ async fn who_goes_with(
 #[derive(Default)]
 struct Balance {
     /// How long each process had wanted a CPU when it was looked at last.
-    wanted: BTreeMap<Pid, Duration>,
+    wanted: BTreeMap<Pid, Wanted>,
+    rests: Rests,
     /// How long each process has waited for answers of a node, without a round in between in which it asked nothing.
     waited: BTreeMap<(Pid, NodeId), Duration>,
     /// Who could not move: until when it is let alone, and for how long that is.
@@ -161,6 +170,47 @@ struct Balance {
     moves: JoinSet<(Pid, bool)>,
     /// Their processes.
     leaving: BTreeSet<Pid>,
+}
+
+/// What the kernel has shown of a process.
+#[derive(Clone, Copy)]
+struct Wanted {
+    at: Instant,
+    time: Duration,
+    is_runnable: bool,
+}
+
+impl Wanted {
+    /// How long it has wanted a CPU in all, and in each round since an earlier look.
+    fn since(self, before: Wanted) -> (Duration, Duration) {
+        let passed = self.at.saturating_duration_since(before.at);
+        // The kernel counts a wait when it is over, and in a crowd one lasts for rounds.
+        let has_waited = before.is_runnable && self.is_runnable && self.time == before.time;
+        let all = if has_waited { self.time + passed } else { self.time };
+        let rounds = passed.div_duration_f64(BALANCE_ROUND).max(1.0);
+        (all, all.saturating_sub(before.time).div_f64(rounds))
+    }
+}
+
+/// Rounds in which a busy node neither looks at its processes nor asks peers.
+#[derive(Default)]
+struct Rests {
+    in_a_row: u8,
+    /// That of the last round which was none.
+    surplus: u32,
+}
+
+impl Rests {
+    /// Whether this round is one. While somebody arrives, what is made ready for him seems to be load.
+    fn take(&mut self, surplus: u32, has_arrivals: bool, knows_relief: bool) -> bool {
+        let is_useless = has_arrivals || (surplus == self.surplus && !knows_relief);
+        if is_useless && self.in_a_row < RESTS_MAX {
+            self.in_a_row += 1;
+            return true;
+        }
+        *self = Rests { in_a_row: 0, surplus };
+        false
+    }
 }
 
 /// Balances until the node is gone.
@@ -204,6 +254,10 @@ fn mib(bytes: u64) -> u32 {
 
 impl Balance {
     async fn round(&mut self, node: &Arc<Node>, load: NodeLoad) {
+        let has_arrivals = node.look(|state| state.moves.counts().1 > 0);
+        if self.rests.take(surplus(&load), has_arrivals, node.policy.knows_relief()) {
+            return;
+        }
         let candidates = self.look(node, Instant::now());
         for pid in leavers(&load, &candidates) {
             let programs = |all: &[Candidate]| match all {
@@ -305,7 +359,7 @@ impl Balance {
                 Some((state.host_pid(pid)?, local.settled))
             });
             let Some((host_pid, settled)) = found else { continue };
-            let one = candidate(pid, host_pid, settled, now, (wanted, recent));
+            let one = candidate(pid, &status_of(host_pid), settled, now, (wanted, recent));
             if follows(&load, &one, questions.about_files > questions.all / 2) {
                 let why = format!("it asked that {} times in half a second", questions.all);
                 self.send_to(node, pid, to, &why).await;
@@ -335,12 +389,12 @@ impl Balance {
         let before = std::mem::take(&mut self.wanted);
         let mut candidates = Vec::new();
         for (pid, host_pid, settled) in movable {
-            let wanted = crate::host::wanted_time_of(host_pid);
+            let (time, status) = (crate::host::wanted_time_of(host_pid), status_of(host_pid));
+            let wanted = Wanted { at: now, time, is_runnable: status.contains("\nState:\tR") };
             self.wanted.insert(pid, wanted);
-            // Only what was here a round ago can be compared.
-            let recent = before.get(&pid).map(|before| wanted.saturating_sub(*before));
-            let times = (wanted, recent.unwrap_or_default());
-            candidates.push(candidate(pid, host_pid, settled, now, times));
+            // Only what was here at the last look can be compared.
+            let times = before.get(&pid).map_or((time, Duration::ZERO), |it| wanted.since(*it));
+            candidates.push(candidate(pid, &status, settled, now, times));
         }
         candidates
     }
@@ -400,21 +454,24 @@ fn leave(
     }
 }
 
+fn status_of(host_pid: u32) -> String {
+    crate::host::proc_text(host_pid, "status").unwrap_or_default()
+}
+
 /// A process that has wanted something for so long, in all and in the last round.
 fn candidate(
     pid: Pid,
-    host_pid: u32,
+    status: &str,
     settled: Settled,
     now: Instant,
     (wanted, recent): (Duration, Duration),
 ) -> Candidate {
-    let status = crate::host::proc_text(host_pid, "status").unwrap_or_default();
-    let (own, shared) = crate::host::held_bytes(&status);
+    let (own, shared) = crate::host::held_bytes(status);
     Candidate {
         pid,
         wanted,
         recent,
-        resident_mib: mib(own + shared + crate::host::huge_bytes(&status)),
+        resident_mib: mib(own + shared + crate::host::huge_bytes(status)),
         here_for: now.saturating_duration_since(settled.since),
         moves: settled.moves,
     }
@@ -447,5 +504,31 @@ impl State {
     pub(crate) fn count_questions(&mut self, pid: Pid, of: NodeId, count: u32) {
         let asked = self.questions.entry((pid, of)).or_default();
         asked.all = asked.all.saturating_add(count);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn who_has_had_no_turn_has_wanted_one() {
+        let before = Wanted { at: Instant::now(), time: BALANCE_ROUND, is_runnable: true };
+        let waits = Wanted { at: before.at + BALANCE_ROUND * 2, ..before };
+        assert_eq!(waits.since(before), (BALANCE_ROUND * 3, BALANCE_ROUND));
+        assert_eq!(waits.since(Wanted { is_runnable: false, ..before }).1, Duration::ZERO);
+        let has_run = Wanted { time: BALANCE_ROUND * 2, ..waits };
+        assert_eq!(has_run.since(before).1, BALANCE_ROUND / 2);
+    }
+
+    #[test]
+    fn a_node_rests_for_a_while_if_nothing_is_new() {
+        let mut rests = Rests::default();
+        assert!(!rests.take(3, false, false));
+        assert!((0..RESTS_MAX).all(|_| rests.take(3, false, false)));
+        assert!(!rests.take(3, false, false), "what it knows may be wrong");
+        assert!(!rests.take(3, false, true), "a peer seems better");
+        assert!(rests.take(4, true, true), "somebody arrives");
+        assert!(!rests.take(4, false, false), "he has come");
     }
 }

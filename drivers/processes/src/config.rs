@@ -114,6 +114,10 @@ pub trait Policy: Send + Sync + 'static {
     fn memory_free(&self) -> u64 {
         u64::MAX
     }
+    /// Whether [`Policy::relieve`] is likely to find a node, by what is known without asking.
+    fn knows_relief(&self) -> bool {
+        true
+    }
     /// Looks for a node that would do better by so many of the programs that run here, which hold so much memory, and holds
     /// a place there. `host_pid`: the one that the others go with.
     fn relieve(

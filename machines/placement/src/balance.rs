@@ -33,6 +33,9 @@ const MIB_COST: Duration = Duration::from_millis(2);
 /// How many times the cost of its move a process is to have wanted a CPU: what it gains is a part of what it has yet to do.
 const COSTS: u32 = 4;
 
+/// From so many waiting programs on it takes long to ask peers for each.
+const CROWD: u32 = 8;
+
 /// A process that could be sent away.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Candidate {
@@ -83,6 +86,15 @@ pub fn follows(load: &NodeLoad, one: &Candidate, about_files: bool) -> bool {
 #[must_use]
 pub fn surplus(load: &NodeLoad) -> u32 {
     load.runnable_centi.saturating_sub(load.cpus_centi) / 100
+}
+
+/// Whether a node may send programs away without asking: a crowd waits there, and it is twice as busy as each peer that it knows of. So it is alone
+/// in sending many, and old news leads no herd astray.
+#[must_use]
+pub fn stands_out(own: &NodeLoad, mut peers: impl Iterator<Item = NodeLoad>) -> bool {
+    let busy =
+        |load: &NodeLoad| u64::from(load.runnable_centi) * 100 / u64::from(load.cpus_centi.max(1));
+    surplus(own) >= CROWD && peers.all(|peer| busy(&peer) * 2 <= busy(own))
 }
 
 /// The load that a node has without a part of its running programs, which has these weights and holds so much memory.
@@ -175,6 +187,14 @@ mod tests {
         let many: Vec<_> = (1..100).map(worker).collect();
         let crowd = NodeLoad { runnable_centi: 9900, ..BUSY };
         assert_eq!(numbers(&crowd, &many).len(), MOVES_PER_ROUND);
+    }
+
+    #[test]
+    fn a_crowd_stands_out_unless_a_peer_has_one_too() {
+        let load = |programs: u32| NodeLoad { runnable_centi: programs * 100, ..BUSY };
+        let does = |own, peers: [u32; 2]| stands_out(&load(own), peers.into_iter().map(load));
+        assert!(does(20, [0, 10]));
+        assert!(!does(20, [0, 11]) && !does(4, [0, 0]));
     }
 
     #[test]

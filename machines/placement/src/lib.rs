@@ -35,7 +35,7 @@ mod tests;
 
 pub use balance::{
     BALANCE_ROUND, Candidate, MOVES_PER_ROUND, follows, leave_together, leavers, questions,
-    surplus, waits, without,
+    stands_out, surplus, waits, without,
 };
 pub use coordinates::{Coordinate, adjusted, distance};
 pub use habits::{ChildDid, Habits};

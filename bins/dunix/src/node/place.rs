@@ -150,12 +150,16 @@ impl Policy for ByLoad {
         self.load.memory().free
     }
 
+    fn knows_relief(&self) -> bool {
+        self.load.knows_relief()
+    }
+
     fn relieve(&self, host_pid: u32, programs: u32, memory_mib: u32) -> Boxed<'_, Option<Relief>> {
         Box::pin(async move {
             let programs = programs.max(self.load.running_threads(host_pid));
             let (Placed { node: to, why }, reserved) =
                 self.load.relieve(programs, memory_mib).await?;
-            let departure = Box::new(self.load.departs(host_pid, to, Some(reserved)));
+            let departure = Box::new(self.load.departs(host_pid, to, reserved));
             Some(Relief { to, departure, why: why.to_string() })
         })
     }

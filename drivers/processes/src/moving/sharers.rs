@@ -179,6 +179,13 @@ impl Node {
         Err(Refusal::Starting)
     }
 
+    /// Whether a process has nothing that could link it to another: that is seen without a look at those.
+    pub(crate) fn shares_nothing(&self, host_pid: u32) -> bool {
+        let mapped = mapped_by(host_pid, &Mapped::new(), &self.shared.keys());
+        mapped.is_ok_and(|(mapped, _)| mapped.is_empty())
+            && memory_opened_by(host_pid).is_ok_and(|open| open.is_empty())
+    }
+
     /// None if one of them is only being made.
     fn look_for_sharers(&self, pids: &[Pid], known: &Mapped) -> Result<Option<Vec<Pid>>, Refusal> {
         let hosts = self.look(|state| pids.iter().filter_map(|pid| state.host_pid(*pid)).collect());
