@@ -270,6 +270,15 @@ impl State {
         self.fits.contains_key(&peer) && self.window.takes(peer)
     }
 
+    /// Counts one more program at a node until that is measured or heard again.
+    fn charge(&mut self, mesh: &Mesh, node: NodeId) {
+        if node == mesh.node() {
+            self.unseen = self.unseen.saturating_add(1);
+        } else {
+            self.window.charge(node);
+        }
+    }
+
     fn own_entry(&mut self, mesh: &Mesh, now: Instant) -> LoadEntry {
         self.entry_without(0, mesh, now)
     }
@@ -288,7 +297,7 @@ impl State {
         let questions = mesh.calls_taken(Topic::Files) + mesh.calls_taken(Topic::Volumes);
         let serving = serving_programs(self.serving.rate(questions, now), sample.cpus_centi);
         let runnable = [young, expected, serving].into_iter().fold(running, u32::saturating_add);
-        LoadEntry {
+        let entry = LoadEntry {
             node: mesh.node(),
             runnable_centi: runnable.saturating_mul(100),
             yielding_centi: self.sampler.yielding_centi(stays),
@@ -298,7 +307,8 @@ impl State {
             memory_free_mib: mib(sample.memory.free),
             coordinate: self.coordinate,
             age_ms: 0,
-        }
+        };
+        self.departures.added_to(entry, now)
     }
 }
 

@@ -326,13 +326,7 @@ impl Load {
 
     /// A program counts at once, not only when it is first seen to run.
     pub(crate) fn placed(&self, node: NodeId, why: Reason) -> Placed {
-        let mut state = self.shared.lock();
-        if node == self.shared.mesh.node() {
-            state.unseen = state.unseen.saturating_add(1);
-        } else {
-            state.window.charge(node);
-        }
-        drop(state);
+        self.shared.lock().charge(&self.shared.mesh, node);
         Placed { node, why }
     }
 

@@ -19,7 +19,7 @@ impl Departures {
         self.0.contains_key(&host_pid)
     }
 
-    /// What a peer has said of itself, and those that are on their way there.
+    /// What a node has said of itself, and those that are on their way there.
     pub(crate) fn added_to(&self, entry: LoadEntry, now: Instant) -> LoadEntry {
         let coming = self.0.values().filter(|(to, until)| *to == entry.node && *until <= now);
         let runnable_centi = coming.fold(entry.runnable_centi, |sum, _| sum.saturating_add(100));
@@ -32,11 +32,13 @@ impl Departures {
 pub struct Underway {
     shared: Weak<Shared>,
     host_pid: u32,
+    to: NodeId,
     _reserved: Option<Reserved>,
 }
 
 impl Load {
     /// A process of this node, by its host PID, begins to move; to a place that has just been reserved, if so.
+    /// To this node: it is kept from running for now, and counts all the same.
     pub fn departs(&self, host_pid: u32, to: NodeId, reserved: Option<Reserved>) -> Underway {
         let (mut state, mut until) = (self.shared.lock(), Instant::now());
         if reserved.is_some() {
@@ -45,7 +47,7 @@ impl Load {
             until += RESERVATION;
         }
         state.departures.0.insert(host_pid, (to, until));
-        Underway { shared: Arc::downgrade(&self.shared), host_pid, _reserved: reserved }
+        Underway { shared: Arc::downgrade(&self.shared), host_pid, to, _reserved: reserved }
     }
 }
 
@@ -53,9 +55,10 @@ impl Drop for Underway {
     fn drop(&mut self) {
         let Some(shared) = self.shared.upgrade() else { return };
         let mut state = shared.lock();
-        if let Some((to, _)) = state.departures.0.remove(&self.host_pid) {
+        if state.departures.0.get(&self.host_pid).is_some_and(|(to, _)| *to == self.to) {
+            state.departures.0.remove(&self.host_pid);
             // What is known of either node is older than its arrival.
-            state.window.charge(to);
+            state.charge(&shared.mesh, self.to);
             state.sampler.forget(self.host_pid);
         }
     }

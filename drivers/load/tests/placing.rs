@@ -164,6 +164,12 @@ async fn programs_leave_a_busy_node_for_an_idle_one() {
     assert_eq!((known[0].node, known[0].runnable_centi), (NodeId(2), 0));
     assert_eq!((known[1].node, known[1].runnable_centi), (NodeId(3), 300));
 
+    // Who is held back here counts, and once.
+    let held = [7, 1_000_001].map(|host_pid| load.departs(host_pid, NodeId(1), None));
+    assert_eq!(load.own().runnable_centi, 400);
+    drop(held);
+    until("measured anew", || load.own().runnable_centi == 300).await;
+
     let program = Program { path: b"/bin/program", ..Program::default() };
 
     // Node 1 is full, node 2 idle. What was known counts for nothing: two peers are asked.

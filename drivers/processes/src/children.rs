@@ -68,10 +68,12 @@ impl Node {
         if !waits {
             return let_run();
         }
-        let node = self.clone();
+        // Asleep it would not count, and the node would keep others in its place.
+        let (node, place) = (self.clone(), self.departs(pid, self.id));
         self.runtime.spawn(async move {
             let _ = tokio::time::timeout(GIVES_WAY_MAX, node.leaving_children.closed()).await;
             let_run();
+            drop(place);
         });
     }
 
