@@ -18,6 +18,7 @@ use dunix_wire::processes::{Refusal, Rusage};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
+use tokio::sync::watch;
 
 /// A child that has used the processor for so long works by itself: several times what a move costs.
 const WORKING_TIME: Duration = Duration::from_millis(20);
@@ -34,6 +35,8 @@ const TRIES_MAX: u32 = 8;
 const PAUSE: Duration = Duration::from_millis(5);
 /// How long a new worker that stays lets those go first that leave; then it begins all the same.
 const GIVES_WAY_MAX: Duration = Duration::from_millis(500);
+/// If children have been leaving for longer without a break, nobody waits for the last: a server forks for ever, and a move may hang.
+const FAN_OUT_MAX: Duration = Duration::from_secs(3);
 
 impl Node {
     /// Places a child that is bound and has not run, and then lets it: if it goes away, its threads have been asked to
@@ -56,12 +59,11 @@ impl Node {
         self.confirm_child(question, decision, Some(Box::new(let_run)));
     }
 
-    /// Lets a new child run that stays. On a crowded node a likely worker waits for the children that are leaving: each step of their moves
+    /// Lets a new child run that stays. On a crowded node it waits for siblings that are leaving: each step of their moves
     /// would queue behind it, while their next nodes are idle.
     fn give_way(self: &Arc<Node>, pid: Pid, let_run: impl FnOnce() + Send + 'static) {
-        let program = || self.look(|state| Some(state.locals.get(&pid)?.exe_path.clone()));
-        let waits = !self.leaving_children.is_closed()
-            && program().is_some_and(|program| self.policy.may_send_child(&program))
+        let parent = self.look(|state| state.table.parent(pid));
+        let waits = self.fan_out.is_of(parent, Instant::now())
             && self.is_crowded()
             // They would wait for it to park.
             && !self.has_shared_memory(pid);
@@ -71,7 +73,7 @@ impl Node {
         // Asleep it would not count, and the node would keep others in its place.
         let (node, place) = (self.clone(), self.departs(pid, self.id));
         self.runtime.spawn(async move {
-            let _ = tokio::time::timeout(GIVES_WAY_MAX, node.leaving_children.closed()).await;
+            let _ = tokio::time::timeout(GIVES_WAY_MAX, node.fan_out.0.closed()).await;
             let_run();
             drop(place);
         });
@@ -179,7 +181,8 @@ impl Node {
             None => {}
         };
         let Some(to) = self.peer_of(&meant) else { return then(true) };
-        let (node, leaver) = (self.clone(), self.leaving_children.subscribe());
+        let parent = self.look(|state| state.table.parent(pid));
+        let (node, leaver) = (self.clone(), self.fan_out.join(parent, Instant::now()));
         self.runtime.spawn(async move {
             let ties = node.ties_of(question.pid, question.host_pid);
             let confirmed = node.policy.confirm_child(&question, ties).await;
@@ -266,6 +269,29 @@ impl Node {
             });
             self.nursery.add(self, pid);
         }
+    }
+}
+
+/// Children that placement sends away: the parent of the latest, and since when there have been any.
+#[derive(Debug)]
+pub(crate) struct FanOut(watch::Sender<(Option<Pid>, Instant)>);
+
+impl FanOut {
+    pub(crate) fn new() -> FanOut {
+        FanOut(watch::Sender::new((None, Instant::now())))
+    }
+
+    /// A child is among them until the result is dropped.
+    fn join(&self, parent: Option<Pid>, now: Instant) -> Departure {
+        let since = if self.0.is_closed() { now } else { self.0.borrow().1 };
+        self.0.send_replace((parent, since));
+        Box::new(self.0.subscribe())
+    }
+
+    /// Whether children of this parent are leaving, and an end of that is to be expected.
+    fn is_of(&self, parent: Option<Pid>, now: Instant) -> bool {
+        let (latest, since) = *self.0.borrow();
+        !self.0.is_closed() && latest == parent && now < since + FAN_OUT_MAX
     }
 }
 
@@ -385,6 +411,20 @@ mod tests {
         assert!(nursery.next(|_| true).is_some_and(|at| at < began + long));
         assert!(nursery.next(|pid| pid == old).is_some_and(|at| at >= began + long));
         assert_eq!(nursery.next(|_| false), None);
+    }
+
+    #[test]
+    fn only_siblings_give_way_and_not_for_ever() {
+        let (fan_out, now) = (FanOut::new(), Instant::now());
+        let [parent, stranger] = [2, 3].map(|raw| Some(Pid::new(raw).unwrap()));
+        let (first, later) = (fan_out.join(parent, now), now + FAN_OUT_MAX);
+        assert!(fan_out.is_of(parent, now) && !fan_out.is_of(stranger, now));
+        let second = fan_out.join(parent, later);
+        assert!(!fan_out.is_of(parent, later));
+        drop((first, second));
+        assert!(!fan_out.is_of(parent, now));
+        let _after_a_break = fan_out.join(parent, later);
+        assert!(fan_out.is_of(parent, later));
     }
 
     #[test]

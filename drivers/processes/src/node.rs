@@ -6,7 +6,7 @@
 
 use crate::balance::Settled;
 use crate::call::{Caller, DoorbellCall};
-use crate::children::Nursery;
+use crate::children::{FanOut, Nursery};
 use crate::config::{Decision, Extension, PlaceWish, Policy};
 use crate::counts::Counts;
 use crate::cpu_limit::Newcomers;
@@ -73,8 +73,7 @@ pub(crate) struct Node {
     pub(crate) policy: Arc<dyn Policy>,
     pub(crate) processor: Processor,
     pub(crate) nursery: Nursery,
-    /// Each child that placement sends away has a receiver, until it has left or stays.
-    pub(crate) leaving_children: tokio::sync::watch::Sender<()>,
+    pub(crate) fan_out: FanOut,
     pub(crate) tables: crate::remote::Tables,
     pub(crate) extension: Arc<dyn Extension>,
     pub(crate) arena: SlotArena,
@@ -382,7 +381,7 @@ impl Node {
             policy: config.policy,
             processor: config.processor,
             nursery: Nursery::default(),
-            leaving_children: tokio::sync::watch::Sender::new(()),
+            fan_out: FanOut::new(),
             tables: Default::default(),
             extension: config.extension,
             arena,
