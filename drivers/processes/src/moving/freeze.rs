@@ -38,8 +38,8 @@ use tokio::task::JoinSet;
 pub(crate) const FREEZE_WAIT: Duration = Duration::from_millis(200);
 /// How long, if one of them only waits for a processor.
 const RUNNABLE_WAIT: Duration = Duration::from_millis(500);
-/// The same while none has parked, so that none stands still for it: in a crowd its turn takes seconds to come.
-const TURN_WAIT: Duration = Duration::from_secs(2);
+/// The same while no thread or companion stands still for it: in a crowd its turn takes seconds to come.
+pub(super) const TURN_WAIT: Duration = Duration::from_secs(2);
 /// How often they are asked. In between they go on: on a busy machine a thread is late now and then, or the daemon's answer to it.
 const FREEZE_TRIES: u32 = 4;
 /// Pauses after which a process is asked again that has lent its memory, in milliseconds. Its child may
@@ -90,10 +90,19 @@ impl Node {
     /// child made by vfork(2) uses is asked again for a while: it is lent only until the child's exec. So is
     /// one that is just stopping, or [stopping again](super::stopped).
     pub(crate) async fn freeze(self: &Arc<Node>, pid: Pid) -> Result<Frozen, Refusal> {
+        self.freeze_in_turn(pid, RUNNABLE_WAIT).await
+    }
+
+    /// The same, with the patience of [`Freezing::in_turn`].
+    pub(super) async fn freeze_in_turn(
+        self: &Arc<Node>,
+        pid: Pid,
+        turn: Duration,
+    ) -> Result<Frozen, Refusal> {
         self.wait_for_pages(pid).await?;
         let mut tries = 1;
         for pause in LENT_PAUSES_MS.map(Duration::from_millis) {
-            let frozen = async { self.begin_freeze(pid)?.parked().await };
+            let frozen = async { self.begin_freeze(pid)?.in_turn(turn).parked().await };
             match frozen.await {
                 Err(Refusal::SharedMemory { .. } | Refusal::Stopped { .. }) => {}
                 Err(Refusal::NotParked { .. }) if tries < FREEZE_TRIES => tries += 1,
@@ -159,7 +168,8 @@ impl Node {
             return Err(Refusal::Stopped { signal: SIGSTOP });
         }
         let epoch = self.arena.begin_park(slot);
-        let mut freezing = Freezing { frozen, epoch, asked: BTreeSet::new(), within: FREEZE_WAIT };
+        let (within, turn) = (FREEZE_WAIT, RUNNABLE_WAIT);
+        let mut freezing = Freezing { frozen, epoch, asked: BTreeSet::new(), within, turn };
         freezing.ask(&tasks_of(host_pid)?);
         if is_stopped {
             super::stopped::rouse(host_pid);
@@ -184,12 +194,18 @@ pub(super) struct Freezing {
     epoch: u32,
     asked: BTreeSet<u32>,
     within: Duration,
+    turn: Duration,
 }
 
 impl Freezing {
     /// They have so long for it, instead of [`FREEZE_WAIT`].
     pub(super) fn within(self, within: Duration) -> Freezing {
         Freezing { within, ..self }
+    }
+
+    /// The first of them may wait so long for a processor, instead of [`RUNNABLE_WAIT`].
+    pub(super) fn in_turn(self, turn: Duration) -> Freezing {
+        Freezing { turn, ..self }
     }
 
     /// Waits until all threads have parked.
@@ -241,7 +257,7 @@ impl Freezing {
             if hall.has_ended() {
                 return Err(Refusal::Ended);
             }
-            let patience = if parked.is_empty() { TURN_WAIT } else { RUNNABLE_WAIT };
+            let patience = if parked.is_empty() { self.turn } else { RUNNABLE_WAIT };
             let waits_for_processor =
                 || since.elapsed() < patience && thread_state(host_pid, missing).starts_with('R');
             if Instant::now() >= deadline && !waits_for_processor() {

@@ -2,7 +2,7 @@
 //! ordered.
 
 use super::connections::Departing;
-use super::freeze::{Freezing, Frozen, give_all_back, thaw_all};
+use super::freeze::{Freezing, Frozen, TURN_WAIT, give_all_back, thaw_all};
 use super::handover::Order;
 use super::objects::Journey;
 use super::patterns::Pattern;
@@ -114,8 +114,8 @@ impl Leaving {
         frozen: &mut Vec<Frozen>,
     ) -> Result<(), Refusal> {
         frozen.push(match begun {
-            Some(begun) => begun?.parked().await?,
-            None => self.node.freeze(self.pid).await?,
+            Some(begun) => begun?.in_turn(TURN_WAIT).parked().await?,
+            None => self.node.freeze_in_turn(self.pid, TURN_WAIT).await?,
         });
         // Without those that have ended while memory was copied ahead.
         let (node, id) = (&self.node, self.id);
