@@ -107,11 +107,9 @@ impl Node {
 }
 
 impl Node {
-    /// Whether one more program would find no CPU free here. Those that are leaving do not count.
+    /// Whether programs want all CPU time of this node. Those that are leaving do not count.
     pub(crate) fn is_crowded(&self) -> bool {
-        let program_centi = Weights::DEFAULT.program_centi;
-        let load = self.policy.load();
-        load.is_some_and(|load| load.runnable_centi.saturating_add(program_centi) > load.cpus_centi)
+        self.policy.load().is_some_and(|load| load.runnable_centi >= load.cpus_centi)
     }
 
     /// Tells the policy of a move that it has asked for; `None`: the process is not here.
