@@ -2,7 +2,9 @@
 
 use crate::{Load, NodeLoad, Reason, Wish};
 use dunix_ids::NodeId;
-use dunix_placement::{Placement, PlacementInput, Tie, Tied, place, settle, stands_out, without};
+use dunix_placement::{
+    Placement, PlacementInput, Tie, Tied, is_short_of_memory, place, settle, stands_out, without,
+};
 use dunix_transport::Mesh;
 use dunix_wire::{
     Topic,
@@ -191,7 +193,9 @@ impl Load {
         let known = self.known_loads(&peers);
         let (node, why) = settle(&input, &known);
         let is_recent = |entry: &LoadEntry| entry.node == node && entry.age_ms <= RECENT_MS;
+        // Who is refused is let alone for seconds, which a node without memory does not have.
         if programs == 1
+            && !is_short_of_memory(&self.own_load(), input.weights)
             && stands_out(&input.own_load, known.iter().filter_map(|(_, load)| *load))
             && self.peers_load().iter().any(is_recent)
         {
@@ -209,7 +213,8 @@ impl Load {
     pub fn knows_relief(&self) -> bool {
         let peers = self.peers(&computing(0));
         let input = self.input_of_relief(&peers, 1, 0);
-        settle(&input, &self.known_loads(&peers)).0 != input.own
+        matches!(place(&input), Placement::Ask(_))
+            && settle(&input, &self.known_loads(&peers)).0 != input.own
     }
 
     fn input_of_relief<'a>(

@@ -153,6 +153,23 @@ async fn a_crowd_is_shared_out_without_a_question_for_each() {
 }
 
 #[tokio::test]
+async fn who_has_room_knows_no_relief_and_who_lacks_memory_asks() {
+    let segment = Segment::new(3);
+    let processes = [("roomy", 4), ("vacant", 0), ("short", 40)];
+    let processes = processes.map(|(name, running)| Processes::new(name, running));
+    let little = "MemTotal: 2048000 kB\nMemAvailable: 1024 kB\n";
+    fs::write(processes[2].0.join("meminfo"), little).expect("writable");
+    let large = |it: &Processes| SampleConfig { cpus_centi: Some(400), ..it.config() };
+    let (loads, runtimes) = start(&segment, processes.each_ref().map(large)).await;
+    assert!(!loads[0].1.knows_relief());
+    // The second time its news is recent.
+    for _ in 0..2 {
+        assert!(matches!(loads[2].1.relieve(1, 200).await, Some((_, Some(_)))));
+    }
+    runtimes.into_iter().for_each(Runtime::shutdown_background);
+}
+
+#[tokio::test]
 async fn programs_leave_a_busy_node_for_an_idle_one() {
     let segment = Segment::new(3);
     let processes = [("busy", 3), ("idle", 0), ("alsobusy", 3)];

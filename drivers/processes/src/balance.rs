@@ -253,11 +253,17 @@ fn mib(bytes: u64) -> u32 {
 impl Balance {
     async fn round(&mut self, node: &Arc<Node>, load: NodeLoad) {
         let has_arrivals = node.look(|state| state.moves.counts().1 > 0);
-        if self.rests.take(surplus(&load), has_arrivals, node.policy.knows_relief()) {
+        let knows_relief = node.policy.knows_relief();
+        if self.rests.take(surplus(&load), has_arrivals, knows_relief) {
             return;
         }
         let candidates = self.look(node, Instant::now());
         for pid in leavers(&load, &candidates) {
+            // No memory is spread on the off chance: the surplus may be of those who wait for files.
+            let host_pid = node.look(|state| state.host_pid(pid));
+            if !knows_relief && host_pid.is_some_and(|host_pid| !node.shares_nothing(host_pid)) {
+                continue;
+            }
             let programs = |all: &[Candidate]| match all {
                 [_] => Some(1),
                 all => leave_together(&load, all),
