@@ -52,7 +52,7 @@ pub struct Weights {
     /// How much busier than the other, per CPU, this node must be before it sends a program away:
     /// the price of the way there and of cold caches; hundredths of a program.
     pub distance_centi: u32,
-    /// The same for the whole node, if that is more; but at most half of what the other would have to do.
+    /// The same for the whole node, if that is more; but at most half of what the other would have to do, and nothing if that has a CPU free.
     pub inertia_centi: u32,
     /// The price of a stream that has to be relayed; hundredths of a program per CPU.
     pub stream_centi: u32,
@@ -195,7 +195,7 @@ pub fn place(input: &PlacementInput<'_>) -> Placement {
         Wish::Bound => Placement::On { node: own, why: Reason::Bound },
         Wish::Spread => Placement::On { node: in_turn(input), why: Reason::Spread },
         Wish::Best if input.peers.is_empty() => Placement::On { node: own, why: Reason::Alone },
-        Wish::Best if has_room(input) => {
+        Wish::Best if has_room(input, &input.own_load) => {
             Placement::On { node: own, why: Reason::Room { load: input.own_load } }
         }
         Wish::Best => Placement::Ask(two_of(input.peers, input.random)),
@@ -228,7 +228,8 @@ fn best(input: &PlacementInput<'_>, answers: &[(NodeId, Option<NodeLoad>)]) -> (
     let loads = (input.own_load, load);
     let carried = u64::from(input.memory_mib) * u64::from(input.weights.gib_centi) / 1024;
     let inertia = u64::from(input.weights.inertia_centi) * 100 / u64::from(load.cpus_centi.max(1));
-    let margin = inertia.min(price / 2).max(input.weights.distance_centi.into());
+    let inertia = if has_room(input, &load) { 0 } else { inertia.min(price / 2) };
+    let margin = inertia.max(input.weights.distance_centi.into());
     match (is_short, price + margin + carried) < here {
         true if here.0 && !is_short => (node, Reason::MoreMemory { here: loads.0, there: loads.1 }),
         true => (node, Reason::LessBusy { here: loads.0, there: loads.1 }),
@@ -237,8 +238,7 @@ fn best(input: &PlacementInput<'_>, answers: &[(NodeId, Option<NodeLoad>)]) -> (
 }
 
 /// Whether the program would find a CPU free.
-fn has_room(input: &PlacementInput<'_>) -> bool {
-    let load = &input.own_load;
+fn has_room(input: &PlacementInput<'_>, load: &NodeLoad) -> bool {
     rivals_centi(input, load) <= u64::from(load.cpus_centi) && !is_short(input, load)
 }
 

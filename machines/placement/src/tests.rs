@@ -66,6 +66,13 @@ fn who_is_reluctant_leaves_for_an_idle_node_or_one_with_two_less() {
 }
 
 #[test]
+fn nobody_is_reluctant_to_take_a_free_cpu() {
+    let weights = Weights::DEFAULT.reluctant();
+    let input = PlacementInput { weights, ..input(&PEERS, Wish::Best, load(2, 2)) };
+    assert_eq!(settle(&input, &[(NodeId(1), Some(load(1, 2)))]).0, NodeId(1));
+}
+
+#[test]
 fn serving_counts_by_the_size_of_the_node() {
     assert_eq!([50, 130, 300, u32::MAX].map(|rate| serving_programs(rate, 25)), [0, 1, 3, 3]);
     assert_eq!([300, 3000].map(|rate| serving_programs(rate, 800)), [0, 1]);
