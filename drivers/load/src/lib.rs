@@ -280,20 +280,25 @@ impl State {
     }
 
     fn own_entry(&mut self, mesh: &Mesh, now: Instant) -> LoadEntry {
-        self.entry_without(0, mesh, now)
+        self.entry_without((0, 0), mesh, now)
     }
 
-    /// As [`State::own_entry`] without so many young processes: the one that asks where to go is
-    /// among them.
-    fn entry_without(&mut self, leaving: u32, mesh: &Mesh, now: Instant) -> LoadEntry {
+    /// As [`State::own_entry`] without the young process that asks where to go, and a parent that waits for it: that may be young, too, or
+    /// have been placed since the last sample.
+    fn entry_without(
+        &mut self,
+        (asker, parent): (u32, u32),
+        mesh: &Mesh,
+        now: Instant,
+    ) -> LoadEntry {
         let (sample, is_new) = self.sampler.fresh(now);
         if is_new {
             self.unseen = 0;
         }
-        let expected = self.reservations.count(now).saturating_add(self.unseen);
+        let expected = self.reservations.count(now);
         let stays = |host_pid| !self.departures.has(host_pid);
         let (running, young) = self.sampler.runnable(stays);
-        let young = young.saturating_sub(leaving);
+        let young = young.saturating_sub(asker).saturating_add(self.unseen).saturating_sub(parent);
         let questions = mesh.calls_taken(Topic::Files) + mesh.calls_taken(Topic::Volumes);
         let serving = serving_programs(self.serving.rate(questions, now), sample.cpus_centi);
         let runnable = [young, expected, serving].into_iter().fold(running, u32::saturating_add);

@@ -301,10 +301,9 @@ impl Load {
         let wish = if may_stay && state.is_draining { Wish::Best } else { wish };
         // Measuring takes longer than deciding: not where there is no choice.
         let is_choice = wish == Wish::Best && !peers.is_empty();
-        // A step's parent may be young, too, and waits for it.
         let (family, weights) = match program.is_step {
-            true => (2, self.shared.weights.reluctant()),
-            false => (1, self.shared.weights),
+            true => ((1, 1), self.shared.weights.reluctant()),
+            false => ((1, 0), self.shared.weights),
         };
         let mut own_load = match is_choice {
             true => node_load(&state.entry_without(family, &self.shared.mesh, Instant::now())),
