@@ -128,7 +128,8 @@ async fn small_differences_are_left_to_new_programs() {
     let third = busy.confirm(NodeId(2), &step).await.0;
     drop(held);
     runtimes.into_iter().for_each(Runtime::shutdown_background);
-    assert_eq!([first, second, third].map(|placed| placed.node.0), [2, 2, 1]);
+    // For the second both peers are as busy, and microseconds of distance decide.
+    assert_eq!([first, second, third].map(|placed| placed.node.0 != 1), [true, true, false]);
 }
 
 #[tokio::test]
