@@ -20,7 +20,7 @@
 //! A kernel writes pages back up to the end of the file that it has heard of last, and does not ask. So it is told how far another node's change
 //! reaches under the seal, while it has no page to store to. The writer's own kernel hears of it with the answer,
 //! unless an append has ended elsewhere than it believes.
-//! The answer to its own change of attributes may undo that word. It drops its pages then, and is told again when it fills them.
+//! The answer to its own change of attributes may undo that word. It drops its pages then, and is told again when it fills that of either end.
 //! A cut may overtake that word, and is not told at all: the authority leaves out what is written back beyond the end.
 //!
 //! A kernel that is told to forget anything of a file ignores the size in the answers that it is waiting for, that of a short read too, and

@@ -429,7 +429,8 @@ impl Volume for Mount {
             {
                 self.held().sizes.note_answer(ino, attr.size, Instant::now());
                 if reply.is_binding() {
-                    self.held().sizes.note_binding(ino, attr.size);
+                    // A recall that has begun before may have told an end by now.
+                    self.held().sizes.note_binding(ino, attr.size, true);
                 }
                 let lease = Lease { attr: true, entry: false };
                 return reply.send(Ok(FileReply::Attr(attr, lease)), &[]);

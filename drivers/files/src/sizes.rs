@@ -26,10 +26,10 @@ struct Size {
     bytes_max: u64,
     /// The last time, during a dispute.
     recalled: Option<Instant>,
-    /// What the last binding answer has imposed, or how far pages were filled since.
+    /// What the last binding answer has imposed, or what was told for a fill since.
     bytes_imposed: Option<u64>,
-    /// Whether a mapping was ever told an end, which such an answer may have undone.
-    is_end_told: bool,
+    /// The furthest end told for a mapping that such an answer may have undone.
+    bytes_told: u64,
     /// How many threads teach the kernel a cut.
     lessons: u32,
 }
@@ -101,26 +101,39 @@ impl Sizes {
     /// The kernel is about to hear how long a mapped file is at least.
     pub(crate) fn note_end(&mut self, ino: Ino, bytes: u64) {
         let Some(size) = self.0.get_mut(&ino) else { return };
-        (size.bytes_max, size.is_end_told) = (size.bytes_max.max(bytes), true);
+        (size.bytes_max, size.bytes_told) = (size.bytes_max.max(bytes), size.bytes_told.max(bytes));
     }
 
-    pub(crate) fn note_binding(&mut self, ino: Ino, bytes: u64) {
+    /// `recalled`: an end that was told may be newer than the answer.
+    pub(crate) fn note_binding(&mut self, ino: Ino, bytes: u64, recalled: bool) {
         self.note_at_most(ino, bytes);
-        self.0.entry(ino).and_modify(|size| size.bytes_imposed = Some(bytes));
+        let Some(size) = self.0.get_mut(&ino) else { return };
+        size.bytes_imposed = Some(bytes);
+        if !recalled {
+            size.bytes_told = 0;
+        }
     }
 
-    /// Pages are about to get bytes up to `end`. Returns whether the kernel is to be told of that first.
-    pub(crate) fn note_fill(&mut self, ino: Ino, end: u64) -> bool {
-        let Some(Size { bytes_imposed: Some(bytes), is_end_told: true, .. }) = self.0.get_mut(&ino)
-        else {
-            return false;
-        };
-        let is_beyond = end > *bytes;
-        *bytes = end.max(*bytes);
-        is_beyond
+    /// Pages are about to get the bytes from `offset` to `end`. Returns whether the kernel is to be told of that first.
+    ///
+    /// That is slow, and only its last page is written back in part: so not for those between the imposed end and the told one.
+    pub(crate) fn note_fill(&mut self, ino: Ino, offset: u64, end: u64) -> bool {
+        let Some(size) = self.0.get_mut(&ino) else { return false };
+        let (Some(imposed), told) = (size.bytes_imposed, size.bytes_told) else { return false };
+        let is_due = imposed < end.min(told) && (offset < imposed || told <= end);
+        if is_due {
+            size.bytes_imposed = Some(end);
+        }
+        is_due
     }
 
-    pub(crate) fn note_effect(&mut self, ino: Ino, effect: Effect, bytes_read: u64) {
+    pub(crate) fn note_effect(
+        &mut self,
+        ino: Ino,
+        effect: Effect,
+        bytes_read: u64,
+        recalled: bool,
+    ) {
         let Some(size) = self.0.get_mut(&ino) else { return };
         match effect {
             Effect::Lengthens(bytes) => size.bytes_max = size.bytes_max.max(bytes),
@@ -128,7 +141,7 @@ impl Sizes {
                 size.bytes_min = size.bytes_min.min(offset.saturating_add(bytes_read));
             }
             Effect::Reads { .. } => {}
-            Effect::Empties => self.note_binding(ino, 0),
+            Effect::Empties => self.note_binding(ino, 0, recalled),
         }
     }
 
@@ -231,7 +244,7 @@ mod tests {
         ] {
             let mut sizes = disputed(&[5]);
             if let Some((ino, effect)) = Effect::of(&request, &[]) {
-                sizes.note_effect(ino, effect, 2);
+                sizes.note_effect(ino, effect, 2, false);
             }
             assert_eq!(doubts(&sizes, [4, 5, 6]), wanted, "{request:?}");
         }
@@ -241,21 +254,32 @@ mod tests {
     fn a_binding_answer_undoes_no_growth_since_its_question() {
         let mut sizes = disputed(&[5]);
         assert_eq!(sizes.with_growth(FILE, 2, 5), 2, "it was cut");
-        sizes.note_effect(FILE, Effect::Lengthens(7), 0);
+        sizes.note_effect(FILE, Effect::Lengthens(7), 0, false);
         assert_eq!([5, 8].map(|bytes| sizes.with_growth(FILE, bytes, 5)), [7, 8]);
     }
 
     #[test]
     fn pages_beyond_an_imposed_size_are_told_once() {
-        let fills = |sizes: &mut Sizes| [5, 7, 6, 7].map(|end| sizes.note_fill(FILE, end));
+        let fills = |sizes: &mut Sizes| [5, 7, 6, 7].map(|end| sizes.note_fill(FILE, 0, end));
         let mut sizes = disputed(&[9]);
-        sizes.note_binding(FILE, 5);
+        sizes.note_binding(FILE, 5, false);
         assert_eq!(fills(&mut sizes), [false; 4]);
         sizes.note_end(FILE, 7);
         assert_eq!(fills(&mut sizes), [false, true, false, false], "it may take the answer last");
-        sizes.note_binding(FILE, 5);
+        sizes.note_binding(FILE, 5, true);
         assert_eq!(fills(&mut sizes), [false, true, false, false]);
-        sizes.note_effect(FILE, Effect::Empties, 0);
+        sizes.note_effect(FILE, Effect::Empties, 0, true);
         assert_eq!(fills(&mut sizes), [true, true, false, false]);
+        sizes.note_effect(FILE, Effect::Empties, 0, false);
+        assert_eq!(fills(&mut sizes), [false; 4], "it is written anew in peace");
+    }
+
+    #[test]
+    fn a_long_read_is_held_up_at_two_ends_only() {
+        let mut sizes = disputed(&[0]);
+        sizes.note_binding(FILE, 15, false);
+        sizes.note_end(FILE, 55);
+        let told = (0..100).step_by(10).filter(|&at| sizes.note_fill(FILE, at, at + 10));
+        assert_eq!(told.collect::<Vec<u64>>(), [10, 50]);
     }
 }

@@ -284,7 +284,8 @@ impl Errand {
         let (ino, Effect::Reads { offset, .. }) = self.effect? else { return None };
         let end = offset.saturating_add(pages.len() as u64);
         let fills = !pages.is_empty() && !self.reply.is_uncached();
-        (fills && self.mount.held().sizes.note_fill(ino, end)).then_some(Recall::End(ino, end))
+        (fills && self.mount.held().sizes.note_fill(ino, offset, end))
+            .then_some(Recall::End(ino, end))
     }
 
     pub(super) fn give(self, answer: FileAnswer, payload: &[u8]) {
@@ -323,13 +324,13 @@ impl Errand {
             }
             let held = &mut *self.mount.held();
             if let Some((ino, effect)) = self.effect {
-                held.sizes.note_effect(ino, effect, payload.len() as u64);
+                held.sizes.note_effect(ino, effect, payload.len() as u64, recalled);
             }
             if let (FileReply::Attr(attr, _), true) = (&mut *reply, self.reply.is_binding()) {
                 if recalled && !self.cuts {
                     attr.size = held.sizes.with_growth(attr.ino, attr.size, self.bytes_before);
                 }
-                held.sizes.note_binding(attr.ino, attr.size);
+                held.sizes.note_binding(attr.ino, attr.size, recalled);
             }
             if let (FileReply::Done, Some(leaving)) = (&*reply, self.leaving) {
                 held.note_leaving(&leaving);
