@@ -118,7 +118,9 @@ impl Readers {
         state.taken += 1;
         IS_WATCHED.set(state.is_watched);
         if !is_escort() && state.due.is_none_or(|due| due < Instant::now() + PATIENCE) {
-            self.set_alarm(&mut state, Some(PATIENCE * 2));
+            // Where one follows another, further than it must be: the next ones need not set it.
+            let after = if state.due.is_some() { PATIENCE * 2 } else { PATIENCE };
+            self.set_alarm(&mut state, Some(after));
         }
         Answering(self, asker)
     }
@@ -285,6 +287,7 @@ mod tests {
         let (device, _kernel) = rustix::pipe::pipe().unwrap();
         let readers = Readers::new(Arc::new(device), 2).unwrap();
         let (first, begun) = (readers.answering(Asker::Nobody), Instant::now());
+        assert!(readers.lock().due.is_some_and(|due| due <= begun + PATIENCE));
         // Another one never comes back from its answer.
         std::mem::forget(readers.answering(Asker::Nobody));
         drop(readers.watch(readers.lock()));
