@@ -1,6 +1,6 @@
 //! Hears what the host changes in directories of the lower (inotify(7)).
 //!
-//! Invariant: a directory is watched before it is listed, if it can be.
+//! Invariants: a directory is watched before it is listed, if it can be; no event is read under the lock, which look-ups need.
 
 use crate::following::News;
 use dunix_ids::Ino;
@@ -14,8 +14,8 @@ use std::{
 
 /// The most watches, of which the machine's root has some thousands for each GiB of memory; and no more than a quarter of his.
 const WATCHES_MAX: usize = 1 << 16;
-/// Events that are read at a time: as many as the kernel keeps.
-const EVENTS_MAX: usize = 1 << 14;
+/// What is read at a time: as many events as the kernel keeps by default, with the longest names. The rest is for the next time.
+const READ_BYTES_MAX: usize = (16 + 256) << 14;
 
 /// What may differ from the lower.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -46,6 +46,14 @@ struct State {
     suspects: BTreeSet<Suspect>,
     rounds: u64,
     has_warned: bool,
+}
+
+/// What events tell, by watch.
+#[derive(Default)]
+struct Heard {
+    names: BTreeSet<(i32, Vec<u8>)>,
+    ended: Vec<i32>,
+    has_gaps: bool,
 }
 
 impl Lookout {
@@ -113,15 +121,10 @@ impl Lookout {
         let Some(News { events, .. }) = &self.news else {
             return std::mem::take(&mut self.lock().suspects);
         };
-        let (state, mut room) = (&mut *self.lock(), [MaybeUninit::uninit(); 4096]);
-        let mut events = inotify::Reader::new(events, &mut room);
-        for count in 0.. {
-            if count > EVENTS_MAX && events.is_buffer_empty() {
-                break;
-            }
-            let Ok(event) = events.next() else { break };
-            state.note(&event);
-        }
+        let mut heard = Heard::default();
+        read_waiting(events, |event| heard.note(event));
+        let state = &mut *self.lock();
+        state.note(heard);
         state.rounds += u64::from(!state.suspects.is_empty());
         std::mem::take(&mut state.suspects)
     }
@@ -137,17 +140,72 @@ impl State {
         its.map(|(_, dir)| *dir).collect()
     }
 
-    fn note(&mut self, event: &inotify::Event<'_>) {
-        if event.events().contains(ReadFlags::QUEUE_OVERFLOW) {
+    fn note(&mut self, heard: Heard) {
+        if heard.has_gaps {
             self.suspects.insert(Suspect::Everything);
         }
-        for dir in self.directories(event.wd()) {
-            if let Some(name) = event.file_name().map(|name| name.to_bytes().to_vec()) {
-                self.suspects.insert(Suspect::Entry { dir, name, is_touched: true });
-            } else if event.events().contains(ReadFlags::IGNORED) {
-                self.watches.remove(&dir);
-                self.watched.remove(&(event.wd(), dir));
+        for (watch, name) in heard.names {
+            for dir in self.directories(watch) {
+                self.suspects.insert(Suspect::Entry { dir, name: name.clone(), is_touched: true });
             }
         }
+        for watch in heard.ended {
+            for dir in self.directories(watch) {
+                self.watches.remove(&dir);
+                self.watched.remove(&(watch, dir));
+            }
+        }
+    }
+}
+
+impl Heard {
+    fn note(&mut self, event: &inotify::Event<'_>) {
+        self.has_gaps |= event.events().contains(ReadFlags::QUEUE_OVERFLOW);
+        if let Some(name) = event.file_name() {
+            self.names.insert((event.wd(), name.to_bytes().to_vec()));
+        } else if event.events().contains(ReadFlags::IGNORED) {
+            self.ended.push(event.wd());
+        }
+    }
+}
+
+/// Reads the events that wait now, by one call. Who writes without pause has another for each that is read; unread, they merge.
+fn read_waiting(events: &OwnedFd, mut each: impl FnMut(&inotify::Event<'_>)) {
+    let waiting = rustix::io::ioctl_fionread(events).ok().and_then(|it| usize::try_from(it).ok());
+    let bytes = waiting.unwrap_or(usize::MAX).min(READ_BYTES_MAX);
+    // The reader skips what is not aligned.
+    let mut room = vec![MaybeUninit::<u8>::uninit(); bytes + align_of::<u32>()];
+    let mut reader = inotify::Reader::new(events, &mut room);
+    while let Ok(event) = reader.next() {
+        each(&event);
+        if reader.is_buffer_empty() {
+            break;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::{fs::File, io::Write};
+
+    #[test]
+    fn all_that_waits_is_read_and_no_writer_is_chased() {
+        let (folder, lookout) = (tempfile::tempdir().unwrap(), Lookout::new());
+        let mut logs = ["a", "b"].map(|name| File::create(folder.path().join(name)).unwrap());
+        lookout.watch(Ino(1), Some(&OwnedFd::from(File::open(folder.path()).unwrap())));
+        for turn in 0..1000_usize {
+            logs[turn % 2].write_all(b"x").unwrap();
+        }
+        let mut count = 0;
+        read_waiting(&lookout.news.as_ref().unwrap().events, |_| {
+            count += 1;
+            assert!(count <= 1000);
+            logs[0].write_all(b"x").unwrap();
+        });
+        assert_eq!(count, 1000);
+        let later = Suspect::Entry { dir: Ino(1), name: b"a".to_vec(), is_touched: true };
+        assert_eq!(lookout.take(), BTreeSet::from([later]));
+        assert!(lookout.take().is_empty());
     }
 }
