@@ -6,6 +6,7 @@
 
 use crate::{Files, authority::HOST};
 use dunix_wire::files::Recall;
+use rustix::time::{ClockId, clock_gettime};
 use std::{os::fd::OwnedFd, sync::Arc, time::Duration};
 use tokio::{
     io::{Interest, unix::AsyncFd},
@@ -14,6 +15,9 @@ use tokio::{
 
 /// The least time between two rounds: a log that the machine writes must not keep nodes busy.
 const PAUSE: Duration = Duration::from_millis(100);
+/// A pause is so many times the processor's time for the round before it, up to a limit: while events are lost each looks at everything.
+const PAUSE_PER_WORK: u32 = 9;
+const PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// Tells when an authority has something to [follow](crate::authority::Serve::follow).
 pub(crate) struct News {
@@ -39,15 +43,22 @@ impl Drop for News {
 impl Files {
     /// On the volume's node, waits until all nodes see what its machine has changed so far.
     pub async fn catch_up(&self) {
-        let Some(authority) = self.0.authority.clone() else { return };
+        self.follow_round().await;
+    }
+
+    /// The same; returns the processor's time for finding out what has changed.
+    async fn follow_round(&self) -> Duration {
+        let Some(authority) = self.0.authority.clone() else { return Duration::ZERO };
         let (turn, files) = (self.hold_still().await, self.clone());
         // It is not given up half way.
         let followed = self.0.runtime.spawn(async move {
             let follow = || {
                 let store = Arc::clone(&authority.store);
-                files.0.runtime.spawn_blocking(move || store.follow())
+                files.0.runtime.spawn_blocking(move || timed(|| store.follow()))
             };
-            while let Ok((recalls, grant)) = follow().await {
+            let mut work = Duration::ZERO;
+            while let Ok(((recalls, grant), spent)) = follow().await {
+                work += spent;
                 for &(_, recall) in &recalls {
                     // Who is alone with a file answers reads by himself.
                     let (Recall::Pages(ino) | Recall::Attr(ino)) = recall else { continue };
@@ -59,9 +70,10 @@ impl Files {
                 files.recall_directory(grant).await;
             }
             drop(turn);
+            work
         });
         // It ends with the runtime.
-        let _ = followed.await;
+        followed.await.unwrap_or_default()
     }
 
     /// Follows nothing while the result lives: what is [left](Files::left) must not count recalls as made that are not.
@@ -92,13 +104,36 @@ impl Files {
                     () = alarm.notified() => {}
                 }
                 drop(watched);
-                match part() {
-                    Some(files) => files.catch_up().await,
+                let work = match part() {
+                    Some(files) => files.follow_round().await,
                     None => return,
-                }
-                tokio::time::sleep(PAUSE).await;
+                };
+                tokio::time::sleep(pause_after(work)).await;
             }
             tracing::warn!("changes on this machine show only when a program is started from it");
         });
+    }
+}
+
+fn pause_after(work: Duration) -> Duration {
+    (work * PAUSE_PER_WORK).clamp(PAUSE, PAUSE_MAX)
+}
+
+/// Also returns the processor's time for it.
+fn timed<T>(work: impl FnOnce() -> T) -> (T, Duration) {
+    let used = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
+    let before = used();
+    (work(), used().saturating_sub(before))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn work_lengthens_the_pause_and_waiting_does_not() {
+        let pauses = [Duration::ZERO, PAUSE, PAUSE_MAX].map(pause_after);
+        assert_eq!(pauses, [PAUSE, PAUSE * PAUSE_PER_WORK, PAUSE_MAX]);
+        assert!(timed(|| std::thread::sleep(PAUSE)).1 < PAUSE);
     }
 }
