@@ -116,9 +116,9 @@ impl Fetch<'_> {
         Some(named)
     }
 
-    /// Opens a file whose attributes are lent.
+    /// Opens a file whose attributes are lent. Not one without a name: no recall would have its room given back.
     fn file(&mut self, attr: &Attr) -> Option<Fetched> {
-        let ino = (attr.kind == Kind::File).then_some(attr.ino)?;
+        let ino = (attr.kind == Kind::File && attr.nlink > 0).then_some(attr.ino)?;
         let open = FileRequest::Open { ino, open: OpenMode::READ };
         let FileReply::Opened { handle, cached } = self.ask(&open)?.0 else { return None };
         if !cached {
@@ -164,5 +164,41 @@ impl Fetch<'_> {
         self.outcome.at_once &= !outcome.recalls.iter().any(|it| matches!(it.1, Recall::Pages(_)));
         self.outcome.recalls.extend(outcome.recalls);
         Some((outcome.answer.result.ok()?, outcome.payload))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Earlier, LowerConfig, VolumeConfig, loopback::Loopback};
+    use std::{fs, path::Path};
+
+    /// With a file `f` of the lower that was looked up. No task follows the lower: the tests never yield.
+    fn with_file(body: impl FnOnce(Fetch<'_>, Ino, &Path)) {
+        let places = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let [lower, upper] = places.each_ref().map(|place| place.path().to_path_buf());
+        let (me, path, shown) = (NodeId(1), lower.join("f"), LowerConfig::default());
+        fs::write(&path, "old").unwrap();
+        let volume = VolumeConfig { lower, upper, lasts: false, earlier: Earlier::Over, shown };
+        let files = Files::with_link(Loopback::default().link(me), me, me, Some(volume)).unwrap();
+        let authority = files.0.authority.as_deref().unwrap();
+        let outcome = Outcome { at_once: true, ..Outcome::of(FileReply::Done) };
+        let mut fetch =
+            Fetch { files: &files, authority, from: NodeId(2), outcome, header_bytes: 0 };
+        let Some(Fetched::Name(attr, _)) = fetch.name(Ino::ROOT, Name("f".into())) else {
+            panic!()
+        };
+        body(fetch, attr.ino, &path);
+    }
+
+    #[tokio::test]
+    async fn a_file_without_a_name_is_not_opened() {
+        with_file(|mut fetch, ino, _| {
+            let unlink =
+                FileRequest::Unlink { parent: Ino::ROOT, name: Name("f".into()), by: None };
+            fetch.ask(&FileRequest::Open { ino, open: OpenMode::READ }).unwrap();
+            fetch.ask(&unlink).unwrap();
+            assert!(fetch.all(vec![Guess::File(ino)]).answer.result.unwrap().handles().is_empty());
+        });
     }
 }

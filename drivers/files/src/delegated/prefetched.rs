@@ -26,10 +26,12 @@ pub(crate) const KEPT_FOR: Duration = Duration::from_secs(1);
 /// With so many bytes of files, or inodes, nothing more is guessed.
 const BYTES_MAX: usize = 32 << 20;
 const INODES_MAX: usize = 1 << 16;
-/// What is recalled for certain stays until nothing was asked for so many times [`KEPT_FOR`], unless there are more names or bytes than these.
+/// Names and files of the tree stay until nothing was asked for so many times [`KEPT_FOR`], unless there are more names or bytes than these.
 const LASTING_ROUNDS: u32 = 10;
 const LASTING_NAMES_MAX: usize = 1 << 13;
 const LASTING_BYTES_MAX: usize = BYTES_MAX / 2;
+/// Then they go all the same: an open keeps others from claiming its file, and the host may have changed that unheard.
+const ROUNDS_MAX: u32 = 60;
 
 #[derive(Default)]
 pub(crate) struct Prefetched {
@@ -61,7 +63,8 @@ struct Kept {
     /// Names that a directory does not have.
     absent: BTreeSet<Vec<u8>>,
     run: Run,
-    is_old: bool,
+    /// How often it has not [expired](Prefetched::expire).
+    rounds: u32,
 }
 
 /// The inodes that a request changes, or announces a change of, beside those that it takes a name from.
@@ -240,7 +243,7 @@ impl Prefetched {
         self.bytes -= kept.bytes();
         let read = kept.run.read(wanted, size);
         self.bytes += kept.bytes();
-        kept.is_old = false;
+        kept.rounds = 0;
         read
     }
 
@@ -296,8 +299,9 @@ impl Prefetched {
         let is_little = names <= LASTING_NAMES_MAX && self.bytes <= LASTING_BYTES_MAX;
         let lasts = may_last && is_little && self.rounds_left > 0;
         self.forget_if(|kept| {
-            let stays = lasts && kept.may_be_wanted_later();
-            std::mem::replace(&mut kept.is_old, true) && !stays
+            let rounds_max = if lasts && kept.may_be_wanted_later() { ROUNDS_MAX } else { 1 };
+            kept.rounds += 1;
+            kept.rounds > rounds_max
         });
         self.is_timed = !self.inodes.is_empty();
         self.is_timed
@@ -360,18 +364,18 @@ mod tests {
 
     #[test]
     fn guesses_last_while_questions_go_on() {
-        for (may_last, asks, stays) in
-            [(true, true, true), (true, false, false), (false, true, false)]
+        for (may_last, asks, rounds) in
+            [(true, true, ROUNDS_MAX), (true, false, LASTING_ROUNDS - 1), (false, true, 1)]
         {
             let mut prefetched = Prefetched::default();
             prefetched.keep_file(Ino(9), 7, None);
-            for round in 0..2 * LASTING_ROUNDS {
+            for round in 0..=rounds {
                 if asks || round == 0 {
                     assert_eq!(prefetched.plan(&FileRequest::Statfs, true, |_| false), None);
                 }
-                prefetched.expire(may_last);
+                assert_eq!(prefetched.expire(may_last), round < rounds);
             }
-            assert_eq!(prefetched.take_unused().is_empty(), stays);
+            assert_eq!(prefetched.take_unused(), [7]);
         }
     }
 }
