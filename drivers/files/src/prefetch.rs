@@ -161,7 +161,9 @@ impl Fetch<'_> {
         }
         let outcome = self.authority.answer(self.from, request, &[], Effort::Any).ok()?;
         // The file has turned out to have another size.
-        self.outcome.at_once &= !outcome.recalls.iter().any(|it| matches!(it.1, Recall::Pages(_)));
+        let opened = request.opening().map(|opening| Recall::Attr(opening.ino));
+        let is_news = |recall: Recall| matches!(recall, Recall::Pages(_)) || Some(recall) == opened;
+        self.outcome.at_once &= !outcome.recalls.iter().any(|it| is_news(it.1));
         self.outcome.recalls.extend(outcome.recalls);
         Some((outcome.answer.result.ok()?, outcome.payload))
     }
@@ -189,6 +191,14 @@ mod tests {
             panic!()
         };
         body(fetch, attr.ino, &path);
+    }
+
+    #[tokio::test]
+    async fn a_size_that_an_open_finds_wrong_is_recalled_first() {
+        with_file(|fetch, _, path| {
+            fs::write(path, "longer").unwrap();
+            assert!(!fetch.all(vec![Guess::NamedFile(Ino::ROOT, Name("f".into()))]).at_once);
+        });
     }
 
     #[tokio::test]
