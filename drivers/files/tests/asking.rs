@@ -47,6 +47,21 @@ fn a_look_up_brings_a_file_whose_neighbours_were_read() {
 }
 
 #[test]
+fn files_with_several_names_are_looked_up_once() {
+    with_three("files_with_several_names_are_looked_up_once", |fabric| {
+        for name in NAMES {
+            fs::hard_link(fabric.at(0, name), fabric.at(0, &name.repeat(2))).expect("link");
+        }
+        for name in ["a", "b"] {
+            fs::read(fabric.at(1, name)).expect("read");
+        }
+        let before = fabric.nodes.calls();
+        fs::metadata(fabric.at(1, "c")).expect("stat");
+        assert_eq!(fabric.nodes.calls(), before + 1);
+    });
+}
+
+#[test]
 fn changes_and_opens_bring_attributes() {
     with_three("changes_and_opens_bring_attributes", |fabric| {
         let file = File::create(fabric.at(1, "a")).expect("open");

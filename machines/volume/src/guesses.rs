@@ -107,11 +107,7 @@ impl Guesses {
             }
             (FileRequest::Lookup { parent, name }, _) => {
                 self.searches.note(*parent, name, matches!(reply, FileReply::Absent { .. }));
-                if let FileReply::Entry(attr, _) = reply
-                    && attr.kind == Kind::File
-                {
-                    self.habits.note_found(*parent, attr.ino);
-                }
+                self.habits.note_answer(*parent, reply);
             }
             (FileRequest::Open { ino, open }, _) if open.only_reads() => {
                 self.habits.note_read(*ino)

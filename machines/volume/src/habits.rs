@@ -4,6 +4,7 @@
 
 use alloc::collections::VecDeque;
 use dunix_ids::Ino;
+use dunix_wire::files::{FileReply, Kind};
 
 /// Of files, and of directories; the one that was used longest ago is forgotten.
 const REMEMBERED_MAX: usize = 32;
@@ -21,9 +22,25 @@ pub(crate) struct Habits {
 }
 
 impl Habits {
-    /// A look-up has found a file.
-    pub(crate) fn note_found(&mut self, dir: Ino, file: Ino) {
+    /// A look-up is answered. What is not lent, or has several names, is not kept as a guess: it would be asked for twice.
+    pub(crate) fn note_answer(&mut self, dir: Ino, reply: &FileReply) {
+        match reply {
+            FileReply::Entry(attr, lease) if lease.attr && lease.entry => match attr.kind {
+                Kind::File if attr.nlink == 1 => self.note_found(dir, attr.ino),
+                Kind::File => self.count_against(dir),
+                _ => {}
+            },
+            FileReply::Absent { lease: true } => {}
+            _ => self.count_against(dir),
+        }
+    }
+
+    fn note_found(&mut self, dir: Ino, file: Ino) {
         put(&mut self.found, file, dir);
+        self.count_against(dir);
+    }
+
+    fn count_against(&mut self, dir: Ino) {
         if let Some(score) = take(&mut self.scores, dir) {
             put(&mut self.scores, dir, score.saturating_sub(1));
         }
