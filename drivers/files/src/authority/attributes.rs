@@ -19,7 +19,7 @@ impl Ask<'_> {
             let before = self.unnumbered().with_state(|state| state.tree.attr(ino))?;
             self.unnumbered().resize(&before, size)?;
         }
-        let (attr, lease, changed) = self.with_state(|state| {
+        let (attr, lease, mut changed) = self.with_state(|state| {
             owners::check_set(by, set, || state.tree.attr(ino))?;
             let attr = state.tree.set_attr(ino, set, self.now())?;
             let mut changed = if set.size.is_some() {
@@ -37,6 +37,8 @@ impl Ask<'_> {
         if set.atime.or(set.mtime).is_some() && attr.kind == Kind::File {
             let (atime, mtime) = (set.atime.and(Some(attr.atime)), set.mtime.and(Some(attr.mtime)));
             self.committed().body(ino)?.set_times(self.authority.stores(), atime, mtime);
+            // Who has looked meanwhile was lent the object's former times.
+            changed.recalls.extend(self.authority.state().holders.changed_attr(ino, self.from));
         }
         Ok(Outcome::of(FileReply::Attr(self.committed().present(attr)?, lease))
             .changing(ino, changed))
