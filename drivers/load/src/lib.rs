@@ -20,7 +20,7 @@ mod turns;
 mod underway;
 mod window;
 
-pub use dunix_placement::{ChildDid, NodeLoad, Reason, Wish};
+pub use dunix_placement::{ChildDid, NodeLoad, Reason, Role, Wish};
 pub use memory::{Memory, MemoryLimit};
 pub use place::{Placed, Program, Reserved};
 pub use sample::SampleConfig;
@@ -280,25 +280,27 @@ impl State {
     }
 
     fn own_entry(&mut self, mesh: &Mesh, now: Instant) -> LoadEntry {
-        self.entry_without((0, 0), mesh, now)
+        self.entry_for(None, mesh, now)
     }
 
-    /// As [`State::own_entry`] without the young process that asks where to go, and a parent that waits for it: that may be young, too, or
-    /// have been placed since the last sample.
-    fn entry_without(
-        &mut self,
-        (asker, parent): (u32, u32),
-        mesh: &Mesh,
-        now: Instant,
-    ) -> LoadEntry {
+    /// As [`State::own_entry`], but as it looks to a program that asks where to go.
+    fn entry_for(&mut self, asker: Option<&Program<'_>>, mesh: &Mesh, now: Instant) -> LoadEntry {
         let (sample, is_new) = self.sampler.fresh(now);
         if is_new {
             self.unseen = 0;
         }
         let expected = self.reservations.count(now);
-        let stays = |host_pid| !self.departures.has(host_pid);
+        let executes = asker.and_then(|asker| asker.host_pid);
+        let stays = |host_pid| !self.departures.has(host_pid) && Some(host_pid) != executes;
         let (running, young) = self.sampler.runnable(stays);
-        let young = young.saturating_sub(asker).saturating_add(self.unseen).saturating_sub(parent);
+        let is_child = asker.is_some_and(|asker| asker.has_begun);
+        let young = young.saturating_sub(is_child.into()).saturating_add(self.unseen);
+        let young = match asker.map(|asker| asker.role) {
+            // Its parent may be one of them, and waits for it.
+            Some(Role::Step) => young.saturating_sub(1),
+            Some(Role::Job) => young.saturating_add(1),
+            Some(Role::Other) | None => young,
+        };
         let questions = mesh.calls_taken(Topic::Files) + mesh.calls_taken(Topic::Volumes);
         let serving = serving_programs(self.serving.rate(questions, now), sample.cpus_centi);
         let runnable = [young, expected, serving].into_iter().fold(running, u32::saturating_add);

@@ -1,6 +1,6 @@
 //! Carries a placement decision out: asks, reserves, releases.
 
-use crate::{Load, NodeLoad, Reason, Wish};
+use crate::{Load, NodeLoad, Reason, Role, Wish};
 use dunix_ids::NodeId;
 use dunix_placement::{
     Placement, PlacementInput, Tie, Tied, is_short_of_memory, place, settle, stands_out, without,
@@ -29,8 +29,9 @@ pub struct Program<'a> {
     pub path: &'a [u8],
     /// Its nice value is above 0.
     pub is_nice: bool,
-    /// It is its parent's only child, and likely a step of that one's work: a compiler's assembler, a script's command.
-    pub is_step: bool,
+    pub role: Role,
+    /// The process that executes it.
+    pub host_pid: Option<u32>,
     /// The node of the volume that it works in; `None`: the tree's.
     pub files: Option<NodeId>,
     /// The nodes where its streams lead.
@@ -148,8 +149,10 @@ impl Load {
             Placement::On { node, why } => Placed { node, why },
             Placement::Ask(asked) => {
                 let known = self.peers_load();
+                // Where jobs have ended, their nodes have said so.
+                let age_max = if program.role == Role::Job { u32::MAX } else { FRESH_MS };
                 let useful =
-                    |entry: &&LoadEntry| entry.age_ms <= FRESH_MS || asked.contains(&entry.node);
+                    |entry: &&LoadEntry| entry.age_ms <= age_max || asked.contains(&entry.node);
                 let loads: Vec<_> = known
                     .iter()
                     .filter(useful)
@@ -158,7 +161,7 @@ impl Load {
                     .collect();
                 let (node, why) = settle(&input, &loads);
                 // Two peers are probed for who leaves, so that in a fan-out all are heard often. No other follows a step soon.
-                if node == input.own && !program.is_step {
+                if node == input.own && program.role != Role::Step {
                     self.shared.ask_some(&peers);
                 } else if program.has_begun {
                     let is_unheard = |peer: &NodeId| {
@@ -301,12 +304,12 @@ impl Load {
         let wish = if may_stay && state.is_draining { Wish::Best } else { wish };
         // Measuring takes longer than deciding: not where there is no choice.
         let is_choice = wish == Wish::Best && !peers.is_empty();
-        let (family, weights) = match program.is_step {
-            true => ((1, 1), self.shared.weights.reluctant()),
-            false => ((1, 0), self.shared.weights),
+        let weights = match program.role {
+            Role::Step => self.shared.weights.reluctant(),
+            Role::Other | Role::Job => self.shared.weights,
         };
         let mut own_load = match is_choice {
-            true => node_load(&state.entry_without(family, &self.shared.mesh, Instant::now())),
+            true => node_load(&state.entry_for(Some(program), &self.shared.mesh, Instant::now())),
             false => NodeLoad::default(),
         };
         let cursor = if wish == Wish::Spread { state.turns.take(program.path) } else { 0 };

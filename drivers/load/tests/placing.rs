@@ -4,7 +4,7 @@
 mod support;
 
 use dunix_ids::NodeId;
-use dunix_load::{Load, Program, Reason, SampleConfig, Wish};
+use dunix_load::{Load, Program, Reason, Role, SampleConfig, Wish};
 use dunix_transport::{Mesh, keys};
 use dunix_wire::{Topic, load::Probe};
 use std::{fs, path::PathBuf, time::Duration};
@@ -122,9 +122,17 @@ async fn small_differences_are_left_to_new_programs() {
     assert!(busy.relieve(1, 0).await.is_none(), "programs come and go");
     released().await;
 
-    let (job, step) = (Program::default(), Program { is_step: true, ..Program::default() });
+    let [step, other, job] =
+        [1, 2, 12].map(|brood| Program { role: Role::among(brood), ..Program::default() });
+    let own = Program { host_pid: Some(1_000_001), ..other };
+    assert!(matches!(least.confirm(NodeId(1), &own).await.0.why, Reason::Room { .. }));
+    released().await;
+    let why = least.confirm(NodeId(1), &Program { role: job.role, ..own }).await.0.why;
+    assert!(matches!(why, Reason::NoBetter { .. }), "a job's parent counts: {why}");
+    released().await;
+    until("released here", || busy.own().runnable_centi == 300).await;
     let (first, held) = busy.confirm(NodeId(2), &step).await;
-    let second = busy.confirm(NodeId(2), &job).await.0;
+    let second = busy.confirm(NodeId(2), &other).await.0;
     let third = busy.confirm(NodeId(2), &step).await.0;
     drop(held);
     runtimes.into_iter().for_each(Runtime::shutdown_background);

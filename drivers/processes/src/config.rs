@@ -149,8 +149,10 @@ pub struct PlaceQuestion {
     pub exe_path: Vec<u8>,
     /// The image is a root of `run`, not an exec.
     pub is_root: bool,
-    /// Its parent is here, and has no other.
-    pub is_only_child: bool,
+    /// Of the process that executes it.
+    pub host_pid: Option<u32>,
+    /// How many children its parent has; 0 if that is not here.
+    pub brood: usize,
     /// What it asks for, or has inherited.
     pub wish: PlaceWish,
     pub priority: Priority,

@@ -126,15 +126,9 @@ impl Node {
             Some(node) => Placement::OnlyAt(node),
             None => {
                 let exe_path = run.program.clone();
-                let (wish, priority) = Default::default();
-                let question = PlaceQuestion {
-                    pid,
-                    exe_path,
-                    is_root: true,
-                    is_only_child: false,
-                    wish,
-                    priority,
-                };
+                let (host_pid, brood, wish, priority) = Default::default();
+                let question =
+                    PlaceQuestion { pid, exe_path, is_root: true, host_pid, brood, wish, priority };
                 self.policy.place(&question).placement
             }
         };

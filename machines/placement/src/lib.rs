@@ -156,6 +156,30 @@ pub enum Wish {
     Best,
 }
 
+/// What a new program is to its parent, by how many children that has.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Role {
+    /// The only one: a compiler's assembler, a script's command. It takes its parent's place, and is [reluctant](Weights::reluctant).
+    Step,
+    /// One of a few, as in a pipeline; or its parent is not here.
+    #[default]
+    Other,
+    /// One of many. Their parent counts as a program: while it waits for a CPU, other nodes wait for work.
+    Job,
+}
+
+impl Role {
+    /// That of one of so many children.
+    #[must_use]
+    pub fn among(children: usize) -> Role {
+        match children {
+            1 => Role::Step,
+            0 | 2..=4 => Role::Other,
+            _ => Role::Job,
+        }
+    }
+}
+
 /// What a decision is made from.
 #[derive(Clone, Copy, Debug)]
 pub struct PlacementInput<'a> {

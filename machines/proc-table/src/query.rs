@@ -84,11 +84,11 @@ impl ProcTable {
         self.processes.get(&pid)?.parent.node
     }
 
-    /// Whether that is of this node, too, and has no other child.
+    /// How many children that has; 0 if it is not of this node.
     #[must_use]
-    pub fn is_only_child(&self, pid: Pid) -> bool {
+    pub fn brood(&self, pid: Pid) -> usize {
         let parent = self.parent(pid).and_then(|parent| self.processes.get(&parent));
-        parent.is_some_and(|parent| parent.children.len() == 1)
+        parent.map_or(0, |parent| parent.children.len())
     }
 
     /// The group of a process of this node.

@@ -2,7 +2,7 @@
 
 use dunix_files::Volumes;
 use dunix_ids::NodeId;
-use dunix_load::{Load, Placed, Program, Wish};
+use dunix_load::{Load, Placed, Program, Role, Wish};
 use dunix_processes::{
     Boxed, ChildDid, ChildQuestion, Decision, Departure, EndedRun, NodeLoad, PlaceQuestion,
     PlaceWish, Placement, Policy, Priority, Relief, Ties,
@@ -32,7 +32,8 @@ fn program(path: &[u8], priority: Priority) -> Program<'_> {
 }
 
 fn image(question: &PlaceQuestion) -> Program<'_> {
-    Program { is_step: question.is_only_child, ..program(&question.exe_path, question.priority) }
+    let (role, host_pid) = (Role::among(question.brood), question.host_pid);
+    Program { role, host_pid, ..program(&question.exe_path, question.priority) }
 }
 
 fn child(question: &ChildQuestion) -> Program<'_> {
