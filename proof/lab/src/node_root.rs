@@ -122,7 +122,9 @@ pub(crate) fn prepare(
     let private = MountPropagationFlags::REC | MountPropagationFlags::PRIVATE;
     step("make mounts private", mount_change("/", private))?;
     let root = MOUNT_POINT;
-    mount_memory(root, "mode=755", MountFlags::NOSUID)?;
+    // A daemon that wakes has to find each page of its text again. Not every kernel has huge ones.
+    mount_memory(root, "mode=755,huge=within_size", MountFlags::NOSUID)
+        .or_else(|_| mount_memory(root, "mode=755", MountFlags::NOSUID))?;
     for directory in
         ["dev", "dev/pts", "dev/shm", "dev/mqueue", "proc", "sys", "run", "tmp", "tree"]
     {
@@ -242,6 +244,8 @@ fn copy_program(path: &Path, file: &File) -> Result<(), LabError> {
             fs::create_dir_all(parent)?;
         }
         let mut target = File::create(path)?;
+        // Huge pages are given within a file's size only.
+        target.set_len(file.metadata()?.len())?;
         io::copy(&mut &*file, &mut target)?;
         Ok(fchmod(&target, Mode::from(0o755))?)
     };
