@@ -44,6 +44,8 @@ pub(crate) struct Launch {
     pub(crate) wish: PlaceWish,
     /// The user has named this node.
     pub(crate) is_pinned: bool,
+    /// Why it runs here, for people.
+    pub(crate) placed: Arc<str>,
     pub(crate) signalfds: SignalFdList,
 }
 
@@ -64,6 +66,7 @@ pub(crate) struct Launching {
     exec_fn: Option<Vec<u8>>,
     wish: PlaceWish,
     is_pinned: bool,
+    placed: Arc<str>,
     signalfds: SignalFdList,
     host_pid: Option<u32>,
     resolved: Option<Resolved>,
@@ -123,8 +126,18 @@ impl Node {
         let host = |errno: Errno| LaunchError::Keeper(errno.to_string());
         let (daemon_end, guest_end) = scm::packet_pair().map_err(host)?;
         let (done, outcome) = oneshot::channel();
-        let Launch { pid, origin, spec, descriptors, remote, exec_fn, wish, is_pinned, signalfds } =
-            launch;
+        let Launch {
+            pid,
+            origin,
+            spec,
+            descriptors,
+            remote,
+            exec_fn,
+            wish,
+            is_pinned,
+            placed,
+            signalfds,
+        } = launch;
         let launching = Launching {
             pid,
             origin: Some(origin),
@@ -132,6 +145,7 @@ impl Node {
             exec_fn,
             wish,
             is_pinned,
+            placed,
             signalfds,
             host_pid: None,
             resolved: None,
@@ -441,7 +455,7 @@ impl State {
                 wish: launching.wish,
                 is_young: false,
                 settled: Settled { is_pinned: launching.is_pinned, ..Settled::now() },
-                placed: "it was started here".into(),
+                placed: launching.placed.clone(),
                 leaves_for: None,
                 exec_decision: None,
                 remote,

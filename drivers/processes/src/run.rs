@@ -202,8 +202,18 @@ impl Node {
         };
         let (origin, remote, exec_fn) = (Origin::Root, RemoteTable::default(), None);
         let signalfds = Default::default();
-        let launch =
-            Launch { pid, origin, spec, descriptors, remote, exec_fn, wish, is_pinned, signalfds };
+        let launch = Launch {
+            pid,
+            origin,
+            spec,
+            descriptors,
+            remote,
+            exec_fn,
+            wish,
+            is_pinned,
+            placed: "it was started here".into(),
+            signalfds,
+        };
         self.launch(launch).await?;
         Ok(())
     }

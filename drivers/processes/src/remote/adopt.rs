@@ -118,15 +118,19 @@ impl Node {
         let signalfds =
             image.descriptors.iter().filter(|it| matches!(it.kind, DescriptorKind::Signals { .. }));
         let signalfds = list_signalfds(signalfds.map(|it| it.fd));
-        let launch =
-            Launch { pid, origin, spec, descriptors, remote, exec_fn, wish, is_pinned, signalfds };
+        let launch = Launch {
+            pid,
+            origin,
+            spec,
+            descriptors,
+            remote,
+            exec_fn,
+            wish,
+            is_pinned,
+            placed: image.reason.into(),
+            signalfds,
+        };
         self.launch(launch).await?;
-        self.with(|state, _| {
-            // It may have ended already.
-            if let Some(local) = state.locals.get_mut(&pid) {
-                local.placed = image.reason.into();
-            }
-        });
         for relay in relays {
             self.start_relay(pid, relay);
         }
