@@ -16,10 +16,17 @@ use super::{
 use dunix_admin_api::{
     AdminError, ClientFrame, ErrorKind, LIST_ITEMS_MAX, Request, ServerFrame, VERSION,
 };
-use std::{io, sync::Arc, time::Duration};
+use rustix::net::{SocketFlags, accept_with};
+use std::{
+    io,
+    os::{fd::OwnedFd, unix::net::UnixListener},
+    sync::Arc,
+    time::Duration,
+};
 use tokio::{
+    io::{Interest, unix::AsyncFd},
     net::{
-        UnixListener, UnixStream,
+        UnixStream,
         unix::{OwnedReadHalf, OwnedWriteHalf},
     },
     sync::{Semaphore, mpsc},
@@ -53,12 +60,19 @@ async fn accept<B: AdminBackend>(
     listener: UnixListener,
     backend_for: impl Fn(&UnixStream) -> Result<Arc<B>, AdminError>,
 ) {
+    let listener = match session::non_blocking(listener.into()) {
+        Ok(listener) => listener,
+        Err(error) => {
+            tracing::error!(%error, "admin socket");
+            return;
+        }
+    };
     let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let mut connections = tokio::task::JoinSet::new();
     loop {
         let Ok(slot) = Arc::clone(&slots).acquire_owned().await else { return };
-        let stream = match listener.accept().await {
-            Ok((stream, _)) => stream,
+        let stream = match next_client(&listener).await {
+            Ok(stream) => stream,
             Err(error) => {
                 tracing::warn!(%error, "admin socket: accept");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
@@ -78,6 +92,13 @@ async fn accept<B: AdminBackend>(
         });
         while connections.try_join_next().is_some() {}
     }
+}
+
+/// Does not ask for the client's address, as tokio's listener would: that panics at a path that fills `sun_path`.
+async fn next_client(listener: &AsyncFd<OwnedFd>) -> io::Result<UnixStream> {
+    let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
+    let take = |listener: &OwnedFd| accept_with(listener, flags).map_err(io::Error::from);
+    UnixStream::from_std(listener.async_io(Interest::READABLE, take).await?.into())
 }
 
 async fn handle_connection<B: AdminBackend>(stream: UnixStream, backend: &B) -> io::Result<()> {

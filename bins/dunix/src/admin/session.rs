@@ -302,7 +302,7 @@ fn breach(what: &str) -> io::Error {
 }
 
 #[expect(deprecated, reason = "an owned descriptor stays open and the same, all that is asked for")]
-fn non_blocking(fd: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
+pub(super) fn non_blocking(fd: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
     rustix::io::ioctl_fionbio(&fd, true)?;
     AsyncFd::new(fd)
 }

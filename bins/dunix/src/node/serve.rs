@@ -290,14 +290,11 @@ async fn serve_node(start: Start) -> Result<End> {
         volumes.clone(),
     );
     let overview = Overview::start(mesh.clone(), config.node, Arc::new(local), processes.clone());
-    admin.set_nonblocking(true)?;
-    let admin = tokio::net::UnixListener::from_std(admin)?;
     let admits = config.admits;
     let volumes = (tree.clone(), volumes, mounts, machine);
     let parts = (names, founder, tree_users);
     let backend = Backend::new(config, processes.clone(), overview, terminals, volumes, parts);
     let (backend, first) = (Arc::new(backend), space.id_first);
-    let inside = tokio::net::UnixListener::from_std(inside)?;
     let mut ended = signal(SignalKind::terminate())?;
     let end = tokio::select! {
         () = server::serve(admin, backend.clone()) => bail!("the admin socket closed"),
@@ -409,7 +406,6 @@ fn listen_inside(guests: &OwnedFd, root: u32) -> std::io::Result<UnixListener> {
     among_guests(guests, root, || {
         let listener = UnixListener::bind(discovery::INSIDE)?;
         fs::set_permissions(discovery::INSIDE, Permissions::from_mode(0o666))?;
-        listener.set_nonblocking(true)?;
         // Their last close would be this daemon's, and could take as long as their sender likes.
         dunix_linux::socket_options::refuse_descriptors(listener.as_fd());
         Ok(listener)

@@ -23,6 +23,7 @@ use std::{
         fd::OwnedFd,
         unix::{
             ffi::OsStrExt,
+            net::UnixListener,
             process::{CommandExt, ExitStatusExt},
         },
     },
@@ -33,10 +34,7 @@ use std::{
         atomic::{AtomicU32, Ordering},
     },
 };
-use tokio::{
-    net::UnixListener,
-    sync::{mpsc, oneshot},
-};
+use tokio::sync::{mpsc, oneshot};
 
 /// A directory that the host has and the fake fabric has not.
 #[allow(dead_code, reason = "not every test program needs it")]

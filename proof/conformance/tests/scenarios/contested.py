@@ -1,6 +1,6 @@
 """Files and names that two nodes use."""
 import ctypes, fcntl, mmap, os, resource, signal, socket, struct, sys, threading, time
-from nodes import attempt, move, amount, stays, until_asleep
+from nodes import IS_FABRIC, attempt, move, amount, stays, until_asleep
 
 def write(path, data, flags=os.O_CREAT | os.O_TRUNC):
     fd = os.open(path, os.O_WRONLY | flags, 0o644)
@@ -238,5 +238,12 @@ def lines():
     name, (told, tell) = b'\0one\ntwo %d' % os.getpid(), os.pipe()
     other = elsewhere(lambda: (os.read(told, 1), print(attempt(socket.socket(socket.AF_UNIX).bind, name))))
     (server := socket.socket(socket.AF_UNIX)).bind(name), server.listen(), os.write(tell, b'.'), os.waitpid(other, 0)
+
+def longest():
+    """unix(7): a client's path may fill `sun_path`."""
+    client = socket.socket(socket.AF_UNIX)
+    print(ctypes.CDLL(None).bind(client.fileno(), b'\1\0' + b'x' * 108, 110))
+    if IS_FABRIC: client.connect('/dev/dunix'), client.send(b'GET /metrics HTTP/1.0\r\n\r\n')
+    print(not IS_FABRIC or client.recv(4) == b'HTTP')
 
 globals()[sys.argv[1]]()
