@@ -251,8 +251,9 @@ impl Drop for DoorbellCall {
     }
 }
 
-/// The host's errno for a table's.
-pub(crate) fn errno_of(errno: processes::Errno) -> Errno {
+/// The host's errno for a table's or a peer's; `EIO` if there is no such one.
+#[must_use]
+pub fn errno_of(errno: processes::Errno) -> Errno {
     errno_by_number(errno.0.into())
 }
 

@@ -9,7 +9,7 @@
 //! exists only here; from the commit on it is an ordinary process that rings `OP_START`.
 
 use crate::balance::Settled;
-use crate::call::wire_errno;
+use crate::call::{errno_by_number, wire_errno};
 use crate::config::PlaceWish;
 use crate::moving::pager::WorkingSet;
 use crate::node::{Local, Node, State, Ticket, TicketExe, lock};
@@ -226,7 +226,7 @@ impl Node {
     pub(crate) fn launch_failed(&self, token: u64, failure: Option<SetUpFailure>) {
         let error = failure.map_or(LaunchError::Ended, |failure| LaunchError::SetUp {
             step: failure.step,
-            errno: Errno::from_raw_os_error(failure.errno),
+            errno: errno_by_number(failure.errno.unsigned_abs().into()),
         });
         self.with(|state, now| state.fail(now, token, error));
     }

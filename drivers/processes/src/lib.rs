@@ -43,7 +43,7 @@ mod terminal;
 mod threads;
 mod tracing;
 
-pub use call::{Caller, DoorbellCall};
+pub use call::{Caller, DoorbellCall, errno_of};
 pub use config::{
     ChildQuestion, Decision, Departure, EndedRun, Extension, Keepers, LockCall, LocksAnswer,
     LocksComing, LocksLeaving, NoExtension, PlaceQuestion, PlaceWish, Placement, Policy, PortCall,

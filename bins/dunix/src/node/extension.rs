@@ -9,7 +9,7 @@ use dunix_locks::{FileLock, Locks};
 use dunix_names::{Kind, Names};
 use dunix_processes::{
     Boxed, DoorbellCall, Extension, Job, LockCall, LocksAnswer, LocksLeaving, PortCall,
-    TerminalCall,
+    TerminalCall, errno_of,
 };
 use dunix_wire::processes::resident::HeldLock;
 use rustix::fs::OFlags;
@@ -54,9 +54,7 @@ impl GuestCalls {
         self.runtime.spawn(async move {
             let syncs: JoinSet<_> = all.into_iter().map(|(_, files)| files.sync()).collect();
             let failed = syncs.join_all().await.into_iter().find_map(Result::err);
-            call.conclude(
-                failed.map_or(Ok(0), |errno| Err(Errno::from_raw_os_error(errno.0.into()))),
-            );
+            call.conclude(failed.map_or(Ok(0), |errno| Err(errno_of(errno))));
         });
     }
 }
