@@ -288,6 +288,10 @@ impl Node {
                 Ok(CallOutcome { value, ..CallOutcome::default() })
             }
             CallArguments::Plain { number: SOCKET, .. } => self.tell_socket(&object),
+            CallArguments::Plain { number: unix::OWN_NAME, .. } => {
+                let name = Box::pin(self.claim_own(&object.original)).await?;
+                Ok(CallOutcome { data: dunix_wire::encode(&name), ..CallOutcome::default() })
+            }
             CallArguments::Plain { number: READLINK, arguments, .. } if is_file => {
                 let node = self.clone();
                 let link =
@@ -398,7 +402,8 @@ impl Node {
         }
         let done = done?;
         if address == unix::FAMILY {
-            self.note_autobound(&object.original).await;
+            // A name that the kernel has chosen, and that another node has, too, is this node's alone.
+            let _ = self.claim_own(&object.original).await;
         }
         Ok(done)
     }

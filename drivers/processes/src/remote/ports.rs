@@ -76,16 +76,27 @@ impl Node {
         (pid, host_pid): (Pid, u32),
         number: i32,
     ) -> Result<(NodeId, UnboundSocket)> {
+        match self.ask_far_socket(pid, number, SOCKET).await? {
+            Some((home, told)) => Ok((home, dunix_wire::decode(&told).map_err(|_| Errno::IO)?)),
+            None => Ok((self.id, self.unbound(&host::take_fd(host_pid, number)?)?)),
+        }
+    }
+
+    /// The home of what a process's descriptor stands for, and its answer to a question; `None` if it is the host's own.
+    pub(super) async fn ask_far_socket(
+        &self,
+        pid: Pid,
+        number: i32,
+        question: u32,
+    ) -> Result<Option<(NodeId, Vec<u8>)>> {
         let far = self.look(|state| state.locals.get(&pid)?.remote.get(number));
-        let Some(object) = far.map(|fd| fd.object) else {
-            return Ok((self.id, self.unbound(&host::take_fd(host_pid, number)?)?));
-        };
+        let Some(object) = far.map(|fd| fd.object) else { return Ok(None) };
         let job = self.look(|state| state.job_of(pid)).ok_or(Errno::SRCH)?;
-        let call = CallArguments::Plain { number: SOCKET, arguments: [0; 5], input: Vec::new() };
+        let call = CallArguments::Plain { number: question, arguments: [0; 5], input: Vec::new() };
         let outcome = self.run_at_home((pid, job), object, call).await;
         match i32::try_from(-outcome.value) {
             Ok(errno @ 1..4096) => Err(Errno::from_raw_os_error(errno)),
-            _ => Ok((object.home, dunix_wire::decode(&outcome.data).map_err(|_| Errno::IO)?)),
+            _ => Ok(Some((object.home, outcome.data))),
         }
     }
 

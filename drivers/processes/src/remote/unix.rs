@@ -8,7 +8,8 @@
 //! The client's socket is exchanged. The new one shows the name that the old one has, if that is a path; but nobody finds it by that name,
 //! so datagram sockets with names, which are answered by them, are not: they get a peer that brings what they send
 //! ([`super::correspondents`]). What is sent without a connection has a socket of its own there ([`super::letters`]). Abstract names are the
-//! fabric's: a second bind is refused on every node. A client's goes to the new socket, where everybody finds it.
+//! fabric's: a second bind is refused on every node. A client's goes to the new socket, where everybody finds it, if the old one's home
+//! confirms that it is his; else the new one has none.
 
 use super::calls::{Exchanged, FOREVER, outcome_of};
 use super::correspondents;
@@ -25,7 +26,7 @@ use crate::node::{Node, lock};
 use dunix_guest_abi::doorbell::{
     CONNECT_AT_ONCE, CONNECT_WITH_CREDENTIALS, CONNECTED_ITSELF, RemoteCall,
 };
-use dunix_ids::{Ino, NodeId};
+use dunix_ids::{Ino, NodeId, Pid};
 use dunix_linux::socket_options::{is_of_another_network, set, settings_of};
 use dunix_linux::stand_in::connect_as_process;
 use dunix_linux::{Errno, Result, messages, place};
@@ -39,7 +40,7 @@ use dunix_wire::processes::{
 use rustix::fs::{FileType, OFlags, fcntl_setfl, fstat};
 use rustix::net::{
     AddressFamily, Shutdown, SocketAddrAny, SocketAddrUnix, SocketFlags, SocketType, bind, connect,
-    getsockname, shutdown, socket_with, sockopt,
+    getpeername, getsockname, shutdown, socket_with, sockopt,
 };
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -56,6 +57,8 @@ const BINDS_WITHIN: Duration = Duration::from_secs(2);
 const BINDS_AGAIN_AFTER: Duration = Duration::from_millis(1);
 /// `AF_UNIX`, as an address begins.
 pub(super) const FAMILY: [u8; 2] = [1, 0];
+/// The number of socketpair(2): asks a socket's home for [`Node::claim_own`].
+pub(super) const OWN_NAME: u32 = 53;
 
 /// Abstract names that programs of this node are about to bind.
 #[derive(Debug, Default)]
@@ -147,15 +150,30 @@ impl Node {
         Ok(())
     }
 
-    /// Claims the name that the kernel has chosen for a socket; one that another node has, too, is this node's alone.
-    pub(super) async fn note_autobound(self: &Arc<Node>, socket: &OwnedFd) {
-        let own = getsockname(socket).ok().and_then(try_address);
-        let name = own.as_ref().and_then(SocketAddrUnix::abstract_name).map(<[u8]>::to_vec);
-        let name = name.filter(|_| !is_of_another_network(socket.as_fd()));
-        let (Some(name), Ok(kind)) = (name, sockopt::socket_type(socket)) else { return };
-        let name = SharedName::Abstract { kind: kind.as_raw(), name };
-        let _ = self.claim(name.clone()).await;
+    /// Claims the abstract name that a socket of this node has. `None`: it has none of the fabric's, or another node has that.
+    pub(super) async fn claim_own(
+        self: &Arc<Node>,
+        socket: &OwnedFd,
+    ) -> Result<Option<SharedName>> {
+        let Some(name) = held_by(socket) else { return Ok(None) };
+        let claimed = self.claim(name.clone()).await;
         self.settle_claim(&name);
+        match claimed {
+            Err(Errno::ADDRINUSE) => Ok(None),
+            claimed => claimed.map(|()| Some(name)),
+        }
+    }
+
+    /// The same for a descriptor of a process here, at its home.
+    async fn claim_at_home(
+        self: &Arc<Node>,
+        (pid, host_pid): (Pid, u32),
+        number: i32,
+    ) -> Result<Option<SharedName>> {
+        match self.ask_far_socket(pid, number, OWN_NAME).await? {
+            Some((_, told)) => dunix_wire::decode(&told).map_err(|_| Errno::IO),
+            None => self.claim_own(&host::take_fd(host_pid, number)?).await,
+        }
     }
 
     /// The bind(2) for which a name was claimed has been made, or never will.
@@ -216,7 +234,7 @@ impl Node {
                 true => Vec::new(),
                 false => settings_of(host::take_fd(host_pid, number)?.as_fd())?,
             };
-            let wish = ConnectWish {
+            let mut wish = ConnectWish {
                 ticket,
                 settings,
                 name,
@@ -229,6 +247,10 @@ impl Node {
                 own_name,
                 is_for_letter: false,
             };
+            let alleged = own_abstract_name(&wish);
+            if alleged.is_some() && alleged != node.claim_at_home((pid, host_pid), number).await? {
+                wish.own_name.clear();
+            }
             if kind == SocketType::DGRAM && wish.own_name.first().is_some_and(|first| *first != 0) {
                 if is_far {
                     return Err(Errno::CONNREFUSED);
@@ -375,6 +397,14 @@ impl Node {
 
 fn is_to_listener(wish: &ConnectWish) -> bool {
     wish.kind != SocketType::DGRAM.as_raw()
+}
+
+/// The abstract name that a socket has in this node's network. A connection may only show its listener's.
+fn held_by(socket: &OwnedFd) -> Option<SharedName> {
+    let (kind, own) = (sockopt::socket_type(socket).ok()?, try_address(getsockname(socket).ok()?)?);
+    let name = SharedName::Abstract { kind: kind.as_raw(), name: own.abstract_name()?.to_vec() };
+    let is_connection = kind != SocketType::DGRAM && getpeername(socket).is_ok();
+    (!is_connection && !is_of_another_network(socket.as_fd())).then_some(name)
 }
 
 /// The abstract name that a caller is about to bind its socket to.

@@ -1,6 +1,6 @@
 """Files and names that two nodes use."""
-import ctypes, fcntl, mmap, os, resource, signal, socket, struct, sys, threading, time
-from nodes import IS_FABRIC, attempt, move, amount, stays, until_asleep
+import ctypes, errno, fcntl, mmap, os, resource, signal, socket, struct, sys, threading, time
+from nodes import IS_FABRIC, attempt, move, amount, ring, stays, until_asleep
 
 def write(path, data, flags=os.O_CREAT | os.O_TRUNC):
     fd = os.open(path, os.O_WRONLY | flags, 0o644)
@@ -245,5 +245,25 @@ def longest():
     print(ctypes.CDLL(None).bind(client.fileno(), b'\1\0' + b'x' * 108, 110))
     if IS_FABRIC: client.connect('/dev/dunix'), client.send(b'GET /metrics HTTP/1.0\r\n\r\n')
     print(not IS_FABRIC or client.recv(4) == b'HTTP')
+
+def stolen():
+    """unix(7), network_namespaces(7): an abstract name stays its listener's if a client only says that he has it, or has it in another network."""
+    OP_REMOTE, CONNECT_NAMED, OWN_NETWORK, name = 25, 1 << 16 | 42, 0x5000_0000, b'\0stolen %d' % os.getpid()
+    def unix(): return socket.socket(socket.AF_UNIX)
+    def say():
+        client, own = unix(), ctypes.create_string_buffer(bytes([len(name)]) + name)
+        call = ctypes.create_string_buffer(struct.pack('QIi5Q16x', 0, CONNECT_NAMED, client.fileno(), 0, 0, os.open('door', os.O_PATH), 1, ctypes.addressof(own)))
+        while ring(OP_REMOTE, call) == -errno.EAGAIN: time.sleep(.001)
+    def have():
+        assert ctypes.CDLL(None).unshare(OWN_NETWORK) == 0
+        (client := unix()).bind(name), client.connect('door')
+    def own(steal):
+        (server := unix()).bind(name), server.listen(), steal(), there.send(b'.'), there.recv(1)
+    (door := unix()).bind('door'), door.listen()
+    for steal in say, have:
+        here, there = socket.socketpair()
+        other = elsewhere(lambda: own(steal))
+        there.close(), here.recv(1), print(attempt(unix().connect, name), flush=True), here.send(b'.'), os.waitpid(other, 0)
+        name += b'+'
 
 globals()[sys.argv[1]]()

@@ -340,6 +340,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("the_last_reader_keeps_his_lock", |lab| contested(lab, "converted")),
     Scenario::new("failed_waits_close_no_circle", |lab| contested(lab, "withdrawn")),
     Scenario::new("abstract_names_have_lines", |lab| contested(lab, "lines")),
+    Scenario::new("clients_steal_no_abstract_names", |lab| contested(lab, "stolen")),
     Scenario::new("longest_path_of_a_client_ends_no_daemon", |lab| contested(lab, "longest")),
     Scenario::new("jails_have_their_own_memory_files", |lab| jailed(lab, "memory")),
     Scenario::new("proc_needs_no_dev", |lab| jailed(lab, "devices")),
