@@ -32,9 +32,8 @@ fn build(manifest: &Path, target: &Path) {
         .arg("--target-dir")
         .arg(target);
     // What the outer build set for itself must not leak into the shim: wrappers, flags, coverage.
+    command.env("CARGO_ENCODED_RUSTFLAGS", "");
     for variable in [
-        "RUSTFLAGS",
-        "CARGO_ENCODED_RUSTFLAGS",
         "RUSTC_WRAPPER",
         "RUSTC_WORKSPACE_WRAPPER",
         "CARGO_TARGET_DIR",
