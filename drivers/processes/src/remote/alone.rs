@@ -17,9 +17,13 @@ use dunix_linux::{Errno, kcmp};
 use std::collections::BTreeMap;
 use std::os::fd::BorrowedFd;
 use std::sync::Mutex;
+use std::time::Duration;
 
 /// How often it is looked who was made meanwhile, while others fork.
 const LOOKS_MAX: usize = 8;
+/// How long a look waits for the node's own processes to take descriptors out of their sockets; beyond it nothing is certain.
+const TAKEN_WITHIN: Duration = Duration::from_millis(500);
+const LOOK_AGAIN: Duration = Duration::from_micros(500);
 
 /// The descriptors of a process with the texts of their links.
 type Table = Vec<(i32, Vec<u8>)>;
@@ -79,6 +83,17 @@ impl Tables {
         *lock(&self.0) = None;
     }
 
+    /// What a process has once it has taken what waits in its sockets; `EAGAIN` if it is not to be waited for any longer.
+    fn once_taken(&self, pid: u32, may_wait: impl Fn() -> bool) -> Result<Table, Errno> {
+        let mut table = self.of(pid);
+        while table == Err(Errno::AGAIN) && may_wait() {
+            std::thread::sleep(LOOK_AGAIN);
+            // The first may have been read just before they were taken.
+            table = self.of(pid).and_then(|_| self.of(pid));
+        }
+        table
+    }
+
     /// What a process has; `EAGAIN` if further descriptors wait in one of its sockets.
     fn of(&self, pid: u32) -> Result<Table, Errno> {
         let now = std::time::Instant::now();
@@ -129,6 +144,7 @@ impl Holders {
         let (start, since) = (node.passing.hands().now(), node.homes.now());
         let by_link = links.into_iter().map(|link| (link, Vec::new())).collect();
         let mut holders = Holders { by_link, since, is_certain: false };
+        let began = std::time::Instant::now();
         let mut known = node.halls.strangers();
         known.insert(std::process::id());
         // Also who is only being made: a shell's pipes are its next child's before anybody knows that. And who was made
@@ -143,7 +159,11 @@ impl Holders {
                 break;
             }
             for pid in new {
-                let Ok(table) = node.tables.of(pid) else { return holders };
+                // Each spawn sends descriptors to the keeper and its nursery. They take them at once; a guest may never.
+                let may_wait = || {
+                    began.elapsed() < TAKEN_WITHIN && node.look(|state| state.caller(pid).is_none())
+                };
+                let Ok(table) = node.tables.once_taken(pid, may_wait) else { return holders };
                 holders.look_at(pid, table);
             }
         }
@@ -211,8 +231,9 @@ impl Holders {
 mod tests {
     use super::super::hands::has_passengers;
     use super::*;
+    use std::io::Read;
     use std::net::TcpListener;
-    use std::os::fd::AsRawFd;
+    use std::os::fd::{AsFd, AsRawFd};
     use std::os::unix::net::UnixStream;
 
     #[test]
@@ -221,6 +242,19 @@ mod tests {
             (UnixStream::pair().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
         assert_eq!(passengers(std::process::id(), unix.0.as_raw_fd()), Ok(Some(0)));
         assert_eq!(passengers(std::process::id(), other.as_raw_fd()), Ok(None));
+    }
+
+    #[test]
+    fn who_is_about_to_take_descriptors_is_waited_for() {
+        // Apart from the sockets of other tests.
+        dunix_linux::shortage::with_free_descriptors(64, || {
+            let (tables, pid) = (Tables::default(), std::process::id());
+            let (sender, receiver) = UnixStream::pair().unwrap();
+            dunix_linux::scm::send(sender.as_fd(), b"x", &[sender.as_fd()]).unwrap();
+            assert_eq!(tables.once_taken(pid, || false), Err(Errno::AGAIN));
+            let take = || (&receiver).read_exact(&mut [0]).is_ok();
+            assert!(!tables.once_taken(pid, take).unwrap().is_empty());
+        });
     }
 
     #[test]
