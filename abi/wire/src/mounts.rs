@@ -204,7 +204,7 @@ pub enum MountsCall {
     Discard(Volume),
     /// From the founder: serve this volume no more, and have its mounts wait for who takes it over.
     Resign(Volume),
-    /// To the founder: have the asker [apply](MountsCall::Apply) the table, and change nothing meanwhile.
+    /// To the founder: have the asker [apply](MountsCall::Apply) the table, and change nothing meanwhile but who serves what nobody does.
     Follow,
 }
 

@@ -13,7 +13,9 @@ const APPOINT_AGAIN: Duration = Duration::from_secs(2);
 impl Mounts {
     /// Decides on a wish; `None`: it is none to the founder.
     pub(crate) async fn decide(&self, from: NodeId, call: MountsCall) -> Option<MountsReply> {
-        let volumes = &mut *self.0.table.lock().await;
+        let _turn = self.0.turn.lock().await;
+        let mut held = self.0.table.lock().await;
+        let volumes = &mut *held;
         let result = match call {
             MountsCall::Table => return Some(MountsReply::Table(volumes.table().clone())),
             MountsCall::Create { name, source } => {
@@ -41,8 +43,11 @@ impl Mounts {
                 Ok(())
             }
             MountsCall::Follow => {
+                let apply = MountsCall::Apply(volumes.table().clone());
+                // It may hang, even for a volume that needs another node.
+                drop(held);
                 // It logs what it cannot mount.
-                self.ask_one(from, &MountsCall::Apply(volumes.table().clone())).await;
+                self.ask_one(from, &apply).await;
                 Ok(())
             }
             MountsCall::Move { name, to } => self.move_volume(volumes, &name, to).await,

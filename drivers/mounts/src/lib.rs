@@ -137,6 +137,8 @@ struct Inner {
     /// For what blocks.
     callers: Handle,
     site: Arc<dyn Site>,
+    /// Held while the founder decides on a wish, and taken before `table`. A node that has gone is replaced without it.
+    turn: Mutex<()>,
     /// Used at the founder only. Held while nodes follow a change.
     table: Mutex<Volumes>,
     /// Where the table is kept, if it outlives the fabric.
@@ -184,6 +186,7 @@ impl Mounts {
             runtime,
             callers,
             site,
+            turn: Mutex::default(),
             table,
             kept,
             here,

@@ -35,6 +35,8 @@ struct Noted {
     meddler: OnceLock<Mounts>,
     /// A founder that is asked to move a volume while this node mounts it.
     mover: OnceLock<Mounts>,
+    /// A site that stalls until this node mounts, which then waits for its next deed.
+    heir: OnceLock<Arc<Noted>>,
 }
 
 impl Noted {
@@ -66,6 +68,12 @@ impl Site for Noted {
             if Handle::current().block_on(tokio::time::timeout(limit, moved)).is_ok() {
                 self.note("moved".to_owned());
             }
+        }
+        if let Some(heir) = self.heir.get()
+            && heir.stalls.swap(false, Relaxed)
+            && let Some(deed) = heir.await_done().first()
+        {
+            self.note(format!("heir: {deed}"));
         }
         self.note(format!("mount {} {path}", volume.id));
         Ok(())
@@ -234,6 +242,30 @@ fn what_a_node_cannot_take_over_it_takes_later() {
     let _workers = [hold_worker(&one), hold_worker(&one)];
     drop(two);
     assert_eq!(here.await_done(), ["take over 1"]);
+}
+
+#[test]
+fn a_takeover_waits_for_no_node_that_joins() {
+    let runtime = Runtime::new().unwrap();
+    let (here, there) = (Arc::<Noted>::default(), Arc::<Noted>::default());
+    let directory = std::env::temp_dir().join(format!("dunix-joiner-{}", std::process::id()));
+    std::fs::create_dir(&directory).unwrap();
+    {
+        let (_segment, _, one, two) = runtime.block_on(pair());
+        let first = start(&one, 1, &here, Some(&directory));
+        share(&runtime, [start(&two, 2, &Arc::default(), None), first.clone()]);
+        runtime.block_on(first.mount("data", "/data")).unwrap();
+        here.stalls.store(true, Relaxed);
+    }
+    let (_segment, _, one, two) = runtime.block_on(pair());
+    let first = start(&one, 1, &here, Some(&directory));
+    here.take();
+    there.heir.get_or_init(|| here.clone());
+    start(&two, 2, &there, None);
+    assert_eq!(there.take()[..2], ["serve 1", "heir: take over 1"]);
+    // Until the table is written.
+    runtime.block_on(first.table()).unwrap();
+    std::fs::remove_dir_all(directory).unwrap();
 }
 
 #[test]
