@@ -13,7 +13,10 @@ const APPOINT_AGAIN: Duration = Duration::from_secs(2);
 impl Mounts {
     /// Decides on a wish; `None`: it is none to the founder.
     pub(crate) async fn decide(&self, from: NodeId, call: MountsCall) -> Option<MountsReply> {
-        let _turn = self.0.turn.lock().await;
+        let _turn = match call {
+            MountsCall::Table => None,
+            _ => Some(self.0.turn.lock().await),
+        };
         let mut held = self.0.table.lock().await;
         let volumes = &mut *held;
         let result = match call {

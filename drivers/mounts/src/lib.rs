@@ -137,7 +137,7 @@ struct Inner {
     /// For what blocks.
     callers: Handle,
     site: Arc<dyn Site>,
-    /// Held while the founder decides on a wish, and taken before `table`. A node that has gone is replaced without it.
+    /// Held while the founder decides on a wish, and taken before `table`. That is told, and a node that has gone is replaced, without it.
     turn: Mutex<()>,
     /// Used at the founder only. Held while nodes follow a change.
     table: Mutex<Volumes>,

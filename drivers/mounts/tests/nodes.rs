@@ -33,7 +33,7 @@ struct Noted {
     stalls: AtomicBool,
     /// A founder that changes its table just when this node has begun to serve.
     meddler: OnceLock<Mounts>,
-    /// A founder that is asked to move a volume while this node mounts it.
+    /// A founder that is asked for its table and to move a volume while this node mounts it.
     mover: OnceLock<Mounts>,
     /// A site that stalls until this node mounts, which then waits for its next deed.
     heir: OnceLock<Arc<Noted>>,
@@ -63,6 +63,10 @@ impl Site for Noted {
             return Err(io::Error::other("no"));
         }
         if let Some(founder) = self.mover.get() {
+            let told = tokio::time::timeout(Duration::from_secs(30), founder.table());
+            if Handle::current().block_on(told).is_err() {
+                self.note("no table".to_owned());
+            }
             let (moved, limit) =
                 (founder.move_to(&volume.name, volume.node), Duration::from_millis(200));
             if Handle::current().block_on(tokio::time::timeout(limit, moved)).is_ok() {
