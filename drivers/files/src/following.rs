@@ -5,8 +5,8 @@
 //! ```
 
 use crate::{Files, authority::HOST};
+use dunix_linux::cpu_clocks::thread_time;
 use dunix_wire::files::Recall;
-use rustix::time::{ClockId, clock_gettime};
 use std::{os::fd::OwnedFd, sync::Arc, time::Duration};
 use tokio::{
     io::{Interest, unix::AsyncFd},
@@ -121,9 +121,8 @@ fn pause_after(work: Duration) -> Duration {
 
 /// Also returns the processor's time for it.
 fn timed<T>(work: impl FnOnce() -> T) -> (T, Duration) {
-    let used = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
-    let before = used();
-    (work(), used().saturating_sub(before))
+    let before = thread_time();
+    (work(), thread_time().saturating_sub(before))
 }
 
 #[cfg(test)]

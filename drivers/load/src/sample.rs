@@ -9,6 +9,7 @@
 //! memory there could be: a node that cannot measure itself still takes work.
 
 use crate::memory::{Memory, MemoryLimit};
+use dunix_linux::cpu_clocks::thread_time;
 use dunix_linux::idlers::{Idlers, REST};
 use dunix_placement::yielding_centi;
 use dunix_wire::processes::processor::Processor;
@@ -110,6 +111,7 @@ impl Sampler {
         {
             return (sample, false);
         }
+        // By the wall clock a busy node would keep its samples longest, which change most.
         let start = thread_time();
         self.count_unless_all_sleep(now);
         let sample = Sample {
@@ -200,12 +202,6 @@ impl Sampler {
     pub(crate) fn memory(&self) -> Memory {
         Memory::measure(&self.proc, self.memory.as_ref())
     }
-}
-
-/// The CPU time of the calling thread. By the wall clock a busy node would keep its samples longest, which change most.
-fn thread_time() -> Duration {
-    let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
-    Duration::try_from(time).unwrap_or_default()
 }
 
 fn all_cpus() -> u32 {

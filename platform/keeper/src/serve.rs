@@ -5,12 +5,12 @@ use crate::guest::{GuestFds, become_guest};
 use crate::nursery::Nursery;
 use crate::protocol::{self, ProtocolError, Report, Request, SPAWN_FDS_MAX, SpawnSpec};
 use dunix_linux::child::{self, Change, Fork};
+use dunix_linux::cpu_clocks::thread_time;
 use dunix_linux::served_mount::let_go;
 use dunix_linux::{Errno, scm, signal};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::net::sockopt::{Timeout, set_socket_timeout};
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
-use rustix::time::{ClockId, clock_gettime};
 use std::io::ErrorKind;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::{Duration, Instant};
@@ -206,12 +206,12 @@ impl Keeper {
 
     /// Reports all children that have changed.
     fn sweep(&mut self) -> Result<Option<Ending>, ProtocolError> {
-        let used = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
         loop {
-            let (before, began) = (self.sweeps_slowly.then(used), Instant::now());
+            let (before, began) = (self.sweeps_slowly.then(thread_time), Instant::now());
             let Some(report) = child::next_change(None).map_err(std::io::Error::from)? else {
                 self.sweeps_slowly = began.elapsed() > SWEEP_FREE;
-                let effort = before.map_or(Duration::ZERO, |before| used().saturating_sub(before));
+                let effort =
+                    before.map_or(Duration::ZERO, |before| thread_time().saturating_sub(before));
                 self.next_sweep = Instant::now() + effort * SWEEP_EFFORT;
                 self.owes_sweep = false;
                 return Ok(None);

@@ -1,11 +1,18 @@
-//! The CPU time of other processes by their clocks (clock_getcpuclockid(3)), which count nanoseconds where `/proc` has hundredths of a second.
+//! The CPU time of processes and threads by their clocks (clock_getcpuclockid(3)), which count nanoseconds where `/proc` has hundredths of a second.
 
+use rustix::time::{ClockId, clock_gettime};
 use std::time::Duration;
 
 /// `CPUCLOCK_PROF`, `CPUCLOCK_VIRT` and `CPUCLOCK_SCHED` of `linux/posix-timers_types.h`: the first two are sampled at ticks.
 const SAMPLED: i32 = 0;
 const SAMPLED_AS_USER: i32 = 1;
 const SCHEDULER: i32 = 2;
+
+/// The CPU time of the calling thread.
+#[must_use]
+pub fn thread_time() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
+}
 
 /// The CPU time of all threads of a process; none if there is no such one.
 pub(crate) fn used_by(pid: u32) -> Option<Duration> {
