@@ -370,9 +370,10 @@ fn what_computes_is_spread_evenly_and_then_stays() {
 fn placement_goes_by_nice_and_affinity() {
     const COMPUTES: &str = "while :; do :; done";
     let Some(mut lab) = start("priority", WAITS) else { return };
-    // The first word is started on n1; where it executes grep is left to placement.
+    // The first word is started on n1; where it executes awk is left to placement. That counts, since a brief program stays anyway.
+    let awk = ["awk", "/^Node:/; END { while (i++ < 2e6); }", "/proc/self/status"];
     let stays = |first: &[&str]| {
-        let words = [&["run", "--"], first, &["grep", "Node:", "/proc/self/status"]].concat();
+        let words = [&["run", "--"], first, &awk].concat();
         // It goes by a sample of who is runnable, which may have the node's own helpers: most of five decide.
         (0..5).filter(|_| lab.ask(&words).trim_end().ends_with("n1")).count() > 2
     };
