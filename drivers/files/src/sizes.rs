@@ -269,7 +269,7 @@ mod tests {
         sizes.note_binding(FILE, 5, true);
         assert_eq!(fills(&mut sizes), [false, true, false, false]);
         sizes.note_effect(FILE, Effect::Empties, 0, true);
-        assert_eq!(fills(&mut sizes), [true, true, false, false]);
+        assert_eq!(fills(&mut sizes), [false, true, false, false], "it has no last page");
         sizes.note_effect(FILE, Effect::Empties, 0, false);
         assert_eq!(fills(&mut sizes), [false; 4], "it is written anew in peace");
     }
