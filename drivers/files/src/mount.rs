@@ -48,7 +48,9 @@ use haste::Haste;
 use openers::Openers;
 use patient::Patient;
 use std::{
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, Weak, atomic::AtomicBool},
+    sync::{
+        Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, Weak, atomic::AtomicBool,
+    },
     time::{Duration, Instant},
 };
 
@@ -60,6 +62,8 @@ pub(crate) struct Mount {
     /// How many recalls came. Held for reading while an answer is given to the kernel.
     recalls: RwLock<u64>,
     held: Mutex<Held>,
+    /// With `held`; see [`ends`].
+    lesson_ended: Condvar,
     /// Locked before `held` where both are.
     delegated: Mutex<Delegated>,
     /// Held by whoever tells the authority changes.
@@ -97,6 +101,7 @@ impl Mount {
             kernel,
             recalls,
             held: Mutex::default(),
+            lesson_ended: Condvar::new(),
             delegated: Mutex::default(),
             telling: tokio::sync::Mutex::default(),
             teaching: tokio::sync::Semaphore::new(rights::TEACHERS_MAX),

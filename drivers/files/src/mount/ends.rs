@@ -7,7 +7,7 @@
 //! That thread is free again when the fill has its answer.
 
 use super::{LOOK_EVERY, Mount};
-use crate::{RECALL_DEADLINE, host, sizes::Doubt};
+use crate::{RECALL_DEADLINE, held::Held, host, sizes::Doubt};
 use dunix_fuse::{Caches, Reply};
 use dunix_ids::Ino;
 use dunix_wire::files::{Attr, Recall};
@@ -52,6 +52,7 @@ impl Mount {
                     .inspect(|&(_, bytes)| mount.held().sizes.note_at_most(ino, bytes))
             });
             mount.held().sizes.add_lessons(ino, -1);
+            mount.lesson_ended.notify_all();
             let (kept, bytes) = taught?;
             if kept < bytes {
                 mount.tell_growth(ino, bytes);
@@ -62,10 +63,8 @@ impl Mount {
     }
 
     pub(super) fn wait_for_lessons(&self, ino: Ino) {
-        let due = Instant::now() + RECALLS_WAIT;
-        while self.held().sizes.is_being_taught(ino) && Instant::now() < due {
-            std::thread::sleep(LOOK_EVERY);
-        }
+        let is_being_taught = |held: &mut Held| held.sizes.is_being_taught(ino);
+        drop(self.lesson_ended.wait_timeout_while(self.held(), RECALLS_WAIT, is_being_taught));
     }
 
     /// Does what the kernel does when it takes a greater size from an answer, and waits for pages as that does.

@@ -8,12 +8,11 @@ use crate::node::lock;
 use dunix_linux::Result;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, Weak};
-use std::time::{Duration, Instant};
+use std::sync::{Arc, Condvar, Mutex, Weak};
+use std::time::Duration;
 
 /// How long it is waited for who is reading from a queue: he does not wait for anything, but may for a processor.
 const READ_WITHIN: Duration = Duration::from_secs(1);
-const LOOK_AGAIN: Duration = Duration::from_micros(20);
 
 /// What this daemon has in its hands.
 #[derive(Debug, Default)]
@@ -21,6 +20,7 @@ pub(crate) struct Hands {
     taken: AtomicU64,
     handed_over: AtomicU64,
     reads: Mutex<Reads>,
+    read_ended: Condvar,
     /// Sockets whose bytes are relayed.
     relays: Mutex<Vec<Weak<OwnedFd>>>,
 }
@@ -31,6 +31,8 @@ struct Reads {
     last: u64,
     /// Those of which it is not known yet whether they bring descriptors.
     open: Vec<u64>,
+    /// Spares most reads the system call that wakes.
+    is_awaited: bool,
 }
 
 /// While it lives descriptors are, or may be, in hand.
@@ -71,7 +73,11 @@ impl Hands {
         let read = lock(&self.reads).begin();
         let received = receive();
         let in_hand = received.as_ref().is_ok_and(has_descriptors).then(|| self.take());
-        lock(&self.reads).open.retain(|other| *other != read);
+        let mut reads = lock(&self.reads);
+        reads.open.retain(|other| *other != read);
+        if std::mem::take(&mut reads.is_awaited) {
+            self.read_ended.notify_all();
+        }
         Ok((received?, in_hand))
     }
 
@@ -81,14 +87,15 @@ impl Hands {
 
     /// Whether any have been in hand at or after the instant. Blocks for the reads that have begun: where bytes flow there always are some.
     pub(super) fn had_any(&self, since: Since) -> bool {
-        let (last, start) = (lock(&self.reads).last, Instant::now());
-        while lock(&self.reads).open.iter().any(|read| *read <= last) {
-            if start.elapsed() > READ_WITHIN {
-                return true;
-            }
-            std::thread::sleep(LOOK_AGAIN);
-        }
-        self.taken.load(Ordering::SeqCst) != since.0
+        let reads = lock(&self.reads);
+        let last = reads.last;
+        let waited = self.read_ended.wait_timeout_while(reads, READ_WITHIN, |reads| {
+            let is_open = reads.open.iter().any(|read| *read <= last);
+            reads.is_awaited |= is_open;
+            is_open
+        });
+        let have_ended = waited.is_ok_and(|(_, wait)| !wait.timed_out());
+        !have_ended || self.taken.load(Ordering::SeqCst) != since.0
     }
 
     /// A socket of this daemon, which others put descriptors into.
