@@ -1,6 +1,6 @@
-"""A mapping stores to the last byte after its node has changed the file during another's append, in the folders given. Prints what is amiss."""
-import ctypes, mmap, os, sys
-from nodes import amount, move
+"""A mapping stores to the last byte after its node has changed the file during another's append, in the folders given. Prints what is amiss. Follows couple.py."""
+import ctypes, mmap, os
+from nodes import amount
 
 (libc := ctypes.CDLL(None)).mmap.restype, long = ctypes.c_void_p, ctypes.c_long
 ROOM, MS_SYNC = long(4096), 4
@@ -10,9 +10,6 @@ STEPS = amount(5, 100) * [
     ('ftruncate', lambda fd, size: os.ftruncate(fd, size + 2)),
     ('futimens', lambda fd, _: os.utime(fd)),
 ]
-
-def say(): os.write(saying, b'.')
-def hear(): os.read(hearing, 1) or sys.exit('alone')
 
 def store(fd, path):
     at = libc.mmap(None, ROOM, mmap.PROT_READ | mmap.PROT_WRITE, mmap.MAP_SHARED, fd, long(0))
@@ -27,14 +24,4 @@ def store(fd, path):
 def append(fd, _):
     for _ in STEPS: hear(), say(), os.write(fd, b'a'), say()
 
-there, back = os.pipe(), os.pipe()
-if other := os.fork(): there, back = back, there
-hearing, saying = there[0], back[1]
-os.close(there[1])
-# The child is one node ahead, so that each of them and neither is at the authority once.
-for turn in range(3):
-    if turn or not other: move(os.getpid())
-    for folder in sys.argv[1:]:
-        fd = os.open(path := f'{folder}/{turn}', os.O_RDWR | os.O_CREAT | os.O_APPEND)
-        (store if other else append)(fd, path), os.close(fd)
-if other: print('ended with', os.waitpid(other, 0)[1])
+play(store, append, os.O_APPEND)

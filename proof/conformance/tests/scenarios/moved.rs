@@ -382,9 +382,11 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         resized(lab, "shortened", include_str!("shortened.py"))
     }),
     Scenario::new("stores_behind_crossed_appends_last", |lab| {
-        resized(lab, "crossed", include_str!("crossed.py"))
+        resized(lab, "crossed", concat!(include_str!("couple.py"), include_str!("crossed.py")))
     }),
-    Scenario::new("seeks_miss_no_cut", |lab| resized(lab, "rotated", include_str!("rotated.py"))),
+    Scenario::new("seeks_miss_no_cut", |lab| {
+        resized(lab, "rotated", concat!(include_str!("couple.py"), include_str!("rotated.py")))
+    }),
     Scenario::new("kept_mappings_follow_a_model", |lab| {
         resized(lab, "modelled", include_str!("modelled.py"))
     }),

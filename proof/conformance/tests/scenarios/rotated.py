@@ -1,11 +1,8 @@
-"""Seeks find a cut that has returned while another node goes on writing, and afterwards, in the folders given. Prints what is amiss."""
-import os, select, sys
-from nodes import amount, move
+"""Seeks find a cut that has returned while another node goes on writing, and afterwards, in the folders given. Prints what is amiss. Follows couple.py."""
+import os, select
+from nodes import amount
 
 ROUNDS, LONG = amount(4, 100), 1 << 20
-
-def say(): os.write(saying, b'.')
-def hear(): os.read(hearing, 1) or sys.exit('alone')
 
 def seek(fd, path):
     for wanted in LONG, 1, 2:
@@ -19,15 +16,4 @@ def cut(fd, _):
     while not select.select([hearing], [], [], 0)[0]: os.pwrite(fd, b'a', 0)
     hear(), os.pwrite(fd, b'a', 1), say(), hear()
 
-there, back = os.pipe(), os.pipe()
-if other := os.fork(): there, back = back, there
-hearing, saying = there[0], back[1]
-os.close(there[1])
-# The child is one node ahead, so that each of them and neither is at the authority once.
-for turn in range(3):
-    if turn or not other: move(os.getpid())
-    for folder in sys.argv[1:]:
-        fd = os.open(path := f'{folder}/{turn}', os.O_RDWR | os.O_CREAT)
-        for _ in range(ROUNDS): (seek if other else cut)(fd, path)
-        os.close(fd)
-if other: print('ended with', os.waitpid(other, 0)[1])
+play(seek, cut, rounds=ROUNDS)
