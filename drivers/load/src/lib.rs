@@ -295,11 +295,13 @@ impl State {
         let (running, young) = self.sampler.runnable(stays);
         let is_child = asker.is_some_and(|asker| asker.has_begun);
         let young = young.saturating_sub(is_child.into()).saturating_add(self.unseen);
+        let parent = asker.and_then(|asker| asker.parent_host_pid).filter(|parent| stays(*parent));
+        let is_parent_counted = || self.sampler.runnable(|pid| Some(pid) == parent) != (0, 0);
         let young = match asker.map(|asker| asker.role) {
             // Its parent may be one of them, and waits for it.
             Some(Role::Step) => young.saturating_sub(1),
-            Some(Role::Job) => young.saturating_add(1),
-            Some(Role::Other) | None => young,
+            Some(Role::Job) if !is_parent_counted() => young.saturating_add(1),
+            Some(Role::Job | Role::Other) | None => young,
         };
         let questions = mesh.calls_taken(Topic::Files) + mesh.calls_taken(Topic::Volumes);
         let serving = serving_programs(self.serving.rate(questions, now), sample.cpus_centi);

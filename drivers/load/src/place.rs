@@ -32,6 +32,8 @@ pub struct Program<'a> {
     pub role: Role,
     /// The process that executes it.
     pub host_pid: Option<u32>,
+    /// Its parent, if that is here.
+    pub parent_host_pid: Option<u32>,
     /// The node of the volume that it works in; `None`: the tree's.
     pub files: Option<NodeId>,
     /// The nodes where its streams lead.

@@ -130,6 +130,11 @@ async fn small_differences_are_left_to_new_programs() {
     let why = least.confirm(NodeId(1), &Program { role: job.role, ..own }).await.0.why;
     assert!(matches!(why, Reason::NoBetter { .. }), "a job's parent counts: {why}");
     released().await;
+    let of_running = Program { parent_host_pid: own.host_pid, ..job };
+    let why = least.confirm(NodeId(1), &of_running).await.0.why;
+    let is_once = matches!(why, Reason::NoBetter { here, .. } if here.runnable_centi == 100);
+    assert!(is_once, "and once if it runs: {why}");
+    released().await;
     until("released here", || busy.own().runnable_centi == 300).await;
     let (first, held) = busy.confirm(NodeId(2), &step).await;
     let second = busy.confirm(NodeId(2), &other).await.0;

@@ -151,6 +151,8 @@ pub struct PlaceQuestion {
     pub is_root: bool,
     /// Of the process that executes it.
     pub host_pid: Option<u32>,
+    /// Of its parent, if that is here.
+    pub parent_host_pid: Option<u32>,
     /// How many children its parent has; 0 if that is not here.
     pub brood: usize,
     /// What it asks for, or has inherited.

@@ -126,9 +126,17 @@ impl Node {
             Some(node) => Placement::OnlyAt(node),
             None => {
                 let exe_path = run.program.clone();
-                let (host_pid, brood, wish, priority) = Default::default();
-                let question =
-                    PlaceQuestion { pid, exe_path, is_root: true, host_pid, brood, wish, priority };
+                let (host_pid, parent_host_pid, brood, wish, priority) = Default::default();
+                let question = PlaceQuestion {
+                    pid,
+                    exe_path,
+                    is_root: true,
+                    host_pid,
+                    parent_host_pid,
+                    brood,
+                    wish,
+                    priority,
+                };
                 self.policy.place(&question).placement
             }
         };

@@ -32,8 +32,9 @@ fn program(path: &[u8], priority: Priority) -> Program<'_> {
 }
 
 fn image(question: &PlaceQuestion) -> Program<'_> {
-    let (role, host_pid) = (Role::among(question.brood), question.host_pid);
-    Program { role, host_pid, ..program(&question.exe_path, question.priority) }
+    let PlaceQuestion { host_pid, parent_host_pid, .. } = *question;
+    let role = Role::among(question.brood);
+    Program { role, host_pid, parent_host_pid, ..program(&question.exe_path, question.priority) }
 }
 
 fn child(question: &ChildQuestion) -> Program<'_> {

@@ -67,8 +67,20 @@ impl Node {
         let exe_path = ticket.exe_path.clone();
         let (wish, priority) = (ticket.wish, Priority::of(caller.host_tid));
         let (pid, is_root) = (caller.pid, false);
-        let (host_pid, brood) = self.look(|state| (state.host_pid(pid), state.table.brood(pid)));
-        let question = PlaceQuestion { pid, exe_path, is_root, host_pid, brood, wish, priority };
+        let (host_pid, parent_host_pid, brood) = self.look(|state| {
+            let parent = state.table.parent(pid).and_then(|parent| state.host_pid(parent));
+            (state.host_pid(pid), parent, state.table.brood(pid))
+        });
+        let question = PlaceQuestion {
+            pid,
+            exe_path,
+            is_root,
+            host_pid,
+            parent_host_pid,
+            brood,
+            wish,
+            priority,
+        };
         let is_brief = request.flags & EXEC_BRIEF != 0;
         let earlier = if is_brief { None } else { self.replace_decision(caller.pid, None) };
         let Decision { placement, why } = match self.mesh {
