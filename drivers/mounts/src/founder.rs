@@ -1,14 +1,20 @@
 //! The founder's side: changes of the table, and that all nodes follow them.
 
-use crate::{Mounts, reply_of};
+use crate::{Mounts, MountsError, reply_of};
 use dunix_ids::{NodeId, VolumeId};
 use dunix_volume::Volumes;
 use dunix_wire::mounts::{MountsCall, MountsReply, Volume, VolumeRefusal, VolumeTable};
-use std::{path::Path, sync::atomic::Ordering::Relaxed, time::Duration};
-use tokio::task::JoinSet;
+use std::{path::Path, pin::pin, sync::atomic::Ordering::Relaxed, time::Duration};
+use tokio::{sync::MutexGuard, task::JoinSet, time::timeout};
 
 /// Pause before nodes are asked again to serve a volume that nobody does.
 const APPOINT_AGAIN: Duration = Duration::from_secs(2);
+/// How long a takeover waits for all nodes to follow the table. One that is slower may have to mount that volume anew.
+const FOLLOWED_WITHIN: Duration = Duration::from_secs(5);
+
+/// The table, while no takeover can begin.
+type Held<'a> = MutexGuard<'a, Volumes>;
+type Answer = (NodeId, Result<MountsReply, MountsError>);
 
 impl Mounts {
     /// Decides on a wish; `None`: it is none to the founder.
@@ -26,7 +32,7 @@ impl Mounts {
                     let joined = self.change(volumes, |table| table.join(from, &name, &source));
                     let reply = joined.await.map_or_else(MountsReply::Refused, MountsReply::Joined);
                     // Nothing is mounted otherwise than before.
-                    let _ = self.publish(volumes.table()).await;
+                    self.publish(held).await;
                     return Some(reply);
                 }
                 let created = self.change(volumes, |table| table.create(from, &name, source));
@@ -35,14 +41,14 @@ impl Mounts {
                     Err(refusal) => return Some(MountsReply::Refused(refusal)),
                 };
                 // Who does not know of a volume would not forget it.
-                let _ = self.publish(volumes.table()).await;
+                self.publish(held).await;
                 return Some(MountsReply::Created(volume));
             }
             MountsCall::Serve(served) => {
                 self.note_service(volumes, |table| table.serve(from, &served)).await;
                 self.replace_gone(volumes).await;
                 // Who cannot mount them has said so in its log: they are served all the same.
-                let _ = self.publish(volumes.table()).await;
+                self.publish(held).await;
                 Ok(())
             }
             MountsCall::Follow => {
@@ -53,10 +59,10 @@ impl Mounts {
                 self.ask_one(from, &apply).await;
                 Ok(())
             }
-            MountsCall::Move { name, to } => self.move_volume(volumes, &name, to).await,
-            MountsCall::Mount { name, path } => self.mount_all(volumes, &name, &path).await,
-            MountsCall::Unmount { name } => self.unmount_all(volumes, &name).await,
-            MountsCall::Remove { name } => self.remove_all(volumes, &name).await,
+            MountsCall::Move { name, to } => self.move_volume(held, &name, to).await,
+            MountsCall::Mount { name, path } => self.mount_all(held, &name, &path).await,
+            MountsCall::Unmount { name } => self.unmount_all(held, &name).await,
+            MountsCall::Remove { name } => self.remove_all(held, &name).await,
             MountsCall::Lend { .. }
             | MountsCall::IsUsed(_)
             | MountsCall::TakeOver(_)
@@ -73,7 +79,7 @@ impl Mounts {
         let others: Vec<NodeId> = self.0.mesh.peers().into_iter().map(|peer| peer.node).collect();
         let answers = self.ask_each(others.into_iter(), &MountsCall::Table);
         for (_, answer) in answers.join_all().await {
-            if let Some(MountsReply::Table(table)) = answer {
+            if let Ok(MountsReply::Table(table)) = answer {
                 volumes.catch_up(table);
             }
         }
@@ -108,57 +114,68 @@ impl Mounts {
         }
     }
 
-    async fn remove_all(&self, volumes: &mut Volumes, name: &str) -> Result<(), VolumeRefusal> {
-        let volume = volumes.named(name)?.clone();
-        self.change(volumes, |table| table.remove(name)).await?;
-        let followed = self.publish(volumes.table()).await;
+    async fn remove_all(&self, mut held: Held<'_>, name: &str) -> Result<(), VolumeRefusal> {
+        let volume = held.named(name)?.clone();
+        self.change(&mut held, |table| table.remove(name)).await?;
+        let followed = none_refuses(self.publish(held).await);
         self.ask_all(&MountsCall::Discard(volume)).join_all().await;
         followed
     }
 
     async fn mount_all(
         &self,
-        volumes: &mut Volumes,
+        mut held: Held<'_>,
         name: &str,
         path: &str,
     ) -> Result<(), VolumeRefusal> {
-        self.change(volumes, |table| table.mount(name, path)).await?;
-        let followed = self.publish(volumes.table()).await;
+        self.change(&mut held, |table| table.mount(name, path)).await?;
+        let followed = none_refuses(self.publish(held).await);
         if followed.is_err() {
-            self.change(volumes, |table| table.unmount(name)).await?;
             // What was mounted a moment ago and is in use already stays there; the next change tries again.
-            let _ = self.publish(volumes.table()).await;
+            let _ = self.take_back(|table| table.unmount(name)).await;
         }
         followed
     }
 
-    async fn unmount_all(&self, volumes: &mut Volumes, name: &str) -> Result<(), VolumeRefusal> {
-        let volume = volumes.mounted(name)?.clone();
+    async fn unmount_all(&self, held: Held<'_>, name: &str) -> Result<(), VolumeRefusal> {
+        let volume = held.mounted(name)?.clone();
+        drop(held);
         let name = volume.name;
         // A look first: who does not use it is not to miss it while another's node refuses.
         let mut answers = self.ask_all(&MountsCall::IsUsed(volume.id));
         while let Some(answer) = answers.join_next().await {
-            if let Ok((node, Some(MountsReply::Used(true)))) = answer {
+            if let Ok((node, Ok(MountsReply::Used(true)))) = answer {
                 return Err(VolumeRefusal::Busy { name, node });
             }
         }
-        self.change(volumes, |table| table.unmount(&name)).await?;
-        let followed = self.publish(volumes.table()).await;
+        let mut held = self.0.table.lock().await;
+        self.change(&mut held, |table| table.unmount(&name)).await?;
+        let followed = none_refuses(self.publish(held).await);
         if followed.is_err() {
             let path = volume.mounted_at.unwrap_or_default();
-            self.change(volumes, |table| table.mount(&name, &path)).await?;
-            self.publish(volumes.table()).await?;
+            self.take_back(|table| table.mount(&name, &path)).await?;
         }
         followed
+    }
+
+    /// Undoes the change of this turn.
+    async fn take_back(
+        &self,
+        opposite: impl Fn(&mut Volumes) -> Result<(), VolumeRefusal>,
+    ) -> Result<(), VolumeRefusal> {
+        let mut held = self.0.table.lock().await;
+        self.change(&mut held, opposite).await?;
+        none_refuses(self.publish(held).await)
     }
 
     /// Has another node serve a volume. If it cannot after all, the former one does again.
     async fn move_volume(
         &self,
-        volumes: &mut Volumes,
+        mut held: Held<'_>,
         name: &str,
         to: NodeId,
     ) -> Result<(), VolumeRefusal> {
+        let volumes = &mut *held;
         let volume = volumes.named(name)?.clone();
         if volume.node == to {
             return Ok(());
@@ -181,7 +198,7 @@ impl Mounts {
         } else {
             self.replace_gone(volumes).await;
         }
-        let followed = self.publish(volumes.table()).await;
+        let followed = none_refuses(self.publish(held).await);
         if moved { followed } else { Err(no_server()) }
     }
 
@@ -209,9 +226,9 @@ impl Mounts {
 
     /// A node has gone: what it served others serve that can.
     pub(crate) async fn replace_node(&self) {
-        let volumes = &mut *self.0.table.lock().await;
-        if self.replace_gone(volumes).await {
-            let _ = self.publish(volumes.table()).await;
+        let mut held = self.0.table.lock().await;
+        if self.replace_gone(&mut held).await {
+            self.publish(held).await;
         }
     }
 
@@ -278,16 +295,22 @@ impl Mounts {
         asked.filter(|node| self.0.mesh.is_up(*node))
     }
 
-    /// Has all nodes follow the table. One that does not answer is taken to be gone, and asks when it is back.
-    async fn publish(&self, table: &VolumeTable) -> Result<(), VolumeRefusal> {
-        let mut answers = self.ask_all(&MountsCall::Apply(table.clone()));
-        let mut result = Ok(());
-        while let Some(answer) = answers.join_next().await {
-            if let Ok((_, Some(MountsReply::Refused(refusal)))) = answer {
-                result = result.and(Err(refusal));
+    /// Has all nodes follow the table, and lets go of that: a node may hang, even for a volume that needs a takeover.
+    async fn publish(&self, held: Held<'_>) -> Vec<Answer> {
+        let mut asked = self.ask_all(&MountsCall::Apply(held.table().clone()));
+        let mut all = pin!(async move {
+            let mut answers: Vec<Answer> = Vec::new();
+            // `join_all` panics if the runtime ends.
+            while let Some(answer) = asked.join_next().await {
+                answers.extend(answer.ok());
             }
+            answers
+        });
+        if let Ok(answers) = timeout(FOLLOWED_WITHIN, &mut all).await {
+            return answers;
         }
-        result
+        drop(held);
+        all.await
     }
 
     /// Tells a node that has come how things are.
@@ -299,21 +322,17 @@ impl Mounts {
         }
     }
 
-    fn ask_all(&self, call: &MountsCall) -> JoinSet<(NodeId, Option<MountsReply>)> {
+    fn ask_all(&self, call: &MountsCall) -> JoinSet<Answer> {
         let others = self.0.mesh.peers().into_iter().map(|peer| peer.node);
         self.ask_each(others.chain([self.0.me]), call)
     }
 
-    fn ask_each(
-        &self,
-        nodes: impl Iterator<Item = NodeId>,
-        call: &MountsCall,
-    ) -> JoinSet<(NodeId, Option<MountsReply>)> {
+    fn ask_each(&self, nodes: impl Iterator<Item = NodeId>, call: &MountsCall) -> JoinSet<Answer> {
         let mut answers = JoinSet::new();
         for node in nodes {
             let (mounts, call) = (self.clone(), call.clone());
             answers.spawn_on(
-                async move { (node, mounts.ask_one(node, &call).await) },
+                async move { (node, mounts.ask_follower(node, &call).await) },
                 &self.0.runtime,
             );
         }
@@ -321,15 +340,31 @@ impl Mounts {
     }
 
     async fn ask_one(&self, node: NodeId, call: &MountsCall) -> Option<MountsReply> {
-        match self.ask(node, call).await {
-            Ok(reply) => Some(reply),
-            Err(crate::MountsError::Refused(refusal)) => Some(MountsReply::Refused(refusal)),
-            Err(error) => {
-                tracing::warn!(%node, %error, "a node does not follow the table of volumes");
-                None
-            }
+        match self.ask_follower(node, call).await {
+            Err(MountsError::Refused(refusal)) => Some(MountsReply::Refused(refusal)),
+            answer => answer.ok(),
         }
     }
+
+    async fn ask_follower(
+        &self,
+        node: NodeId,
+        call: &MountsCall,
+    ) -> Result<MountsReply, MountsError> {
+        let answer = self.ask(node, call).await;
+        if let Err(MountsError::Unanswered(error)) = &answer {
+            tracing::warn!(%node, %error, "a node does not follow the table of volumes");
+        }
+        answer
+    }
+}
+
+/// A node that does not answer is taken to be gone, and asks when it is back.
+fn none_refuses(answers: Vec<Answer>) -> Result<(), VolumeRefusal> {
+    answers.into_iter().try_for_each(|(_, answer)| match answer {
+        Err(MountsError::Refused(refusal)) => Err(refusal),
+        _ => Ok(()),
+    })
 }
 
 /// Whether a volume is mounted in another one: it is mounted anew when that gets another node.

@@ -139,7 +139,7 @@ struct Inner {
     site: Arc<dyn Site>,
     /// Held while the founder decides on a wish, and taken before `table`. That is told, and a node that has gone is replaced, without it.
     turn: Mutex<()>,
-    /// Used at the founder only. Held while nodes follow a change.
+    /// Used at the founder only. Held while nodes follow a change, unless they take long.
     table: Mutex<Volumes>,
     /// Where the table is kept, if it outlives the fabric.
     kept: Option<Register<Volumes>>,

@@ -273,6 +273,20 @@ fn a_takeover_waits_for_no_node_that_joins() {
 }
 
 #[test]
+fn a_takeover_does_not_wait_out_a_node_that_hangs() {
+    let runtime = Runtime::new().unwrap();
+    let (_segment, _, one, two) = runtime.block_on(pair());
+    let here = Arc::<Noted>::default();
+    let first = start(&one, 1, &here, None);
+    share(&runtime, [start(&two, 2, &Arc::default(), None), first.clone()]);
+    here.stalls.store(true, Relaxed);
+    drop(two);
+    here.heir.get_or_init(|| here.clone());
+    runtime.block_on(first.mount("data", "/data")).unwrap();
+    assert_eq!(here.take()[0], "heir: take over 1");
+}
+
+#[test]
 fn who_has_resigned_in_vain_serves_again_and_hands_over_at_its_end() {
     let runtime = Runtime::new().unwrap();
     let (_segment, _, one, two) = runtime.block_on(pair());
