@@ -2,6 +2,7 @@
 
 use crate::{Mounts, MountsError, reply_of};
 use dunix_ids::{NodeId, VolumeId};
+use dunix_transport::MeshError;
 use dunix_volume::Volumes;
 use dunix_wire::mounts::{MountsCall, MountsReply, Volume, VolumeRefusal, VolumeTable};
 use std::{path::Path, pin::pin, sync::atomic::Ordering::Relaxed, time::Duration};
@@ -45,7 +46,7 @@ impl Mounts {
                 return Some(MountsReply::Created(volume));
             }
             MountsCall::Serve(served) => {
-                self.note_service(volumes, |table| table.serve(from, &served)).await;
+                self.change_anyway(volumes, |table| table.serve(from, &served)).await;
                 self.replace_gone(volumes).await;
                 // Who cannot mount them has said so in its log: they are served all the same.
                 self.publish(held).await;
@@ -106,10 +107,10 @@ impl Mounts {
         Ok(done)
     }
 
-    /// Notes who serves. The founder's next life has to know, too; but a full disk is not to keep files away.
-    async fn note_service<T>(&self, volumes: &mut Volumes, note: impl Fn(&mut Volumes) -> T) {
+    /// Notes who serves, or takes a change back. The founder's next life has to know, too; but a full disk is not to keep files away.
+    async fn change_anyway<T>(&self, volumes: &mut Volumes, note: impl Fn(&mut Volumes) -> T) {
         if let Err(refusal) = self.change(volumes, |table| Ok(note(table))).await {
-            tracing::warn!(%refusal, "volumes are served until the founder ends");
+            tracing::warn!(%refusal, "a change of volumes lasts until the founder ends");
             note(volumes);
         }
     }
@@ -144,13 +145,12 @@ impl Mounts {
         // A look first: who does not use it is not to miss it while another's node refuses.
         let mut answers = self.ask_all(&MountsCall::IsUsed(volume.id));
         while let Some(answer) = answers.join_next().await {
-            if let Ok((node, Ok(MountsReply::Used(true)))) = answer {
-                return Err(VolumeRefusal::Busy { name, node });
-            }
+            answer.map_or(Ok(()), |answer| lets_go(&name, answer))?;
         }
         let mut held = self.0.table.lock().await;
         self.change(&mut held, |table| table.unmount(&name)).await?;
-        let followed = none_refuses(self.publish(held).await);
+        let answers = self.publish(held).await;
+        let followed = answers.into_iter().try_for_each(|answer| lets_go(&name, answer));
         if followed.is_err() {
             let path = volume.mounted_at.unwrap_or_default();
             self.take_back(|table| table.mount(&name, &path)).await?;
@@ -164,7 +164,7 @@ impl Mounts {
         opposite: impl Fn(&mut Volumes) -> Result<(), VolumeRefusal>,
     ) -> Result<(), VolumeRefusal> {
         let mut held = self.0.table.lock().await;
-        self.change(&mut held, opposite).await?;
+        self.change_anyway(&mut held, opposite).await;
         none_refuses(self.publish(held).await)
     }
 
@@ -194,7 +194,7 @@ impl Mounts {
         }
         let moved = self.appoint(volume.id, to).await;
         if moved {
-            self.note_service(volumes, |table| table.hand_over(volume.id, to)).await;
+            self.change_anyway(volumes, |table| table.hand_over(volume.id, to)).await;
         } else {
             self.replace_gone(volumes).await;
         }
@@ -240,7 +240,7 @@ impl Mounts {
                 continue;
             }
             if let Some(node) = self.find_successor(&volume).await {
-                self.note_service(volumes, |table| table.hand_over(volume.id, node)).await;
+                self.change_anyway(volumes, |table| table.hand_over(volume.id, node)).await;
                 tracing::info!(volume = volume.name, %node, "served by another node now");
                 is_changed = true;
             }
@@ -367,8 +367,35 @@ fn none_refuses(answers: Vec<Answer>) -> Result<(), VolumeRefusal> {
     })
 }
 
+/// Judges an answer about an unmount. A node that is late is up, and may yet refuse; one that is gone or starts has no mount.
+fn lets_go(name: &str, (node, answer): Answer) -> Result<(), VolumeRefusal> {
+    let name = name.to_owned();
+    match answer {
+        Ok(MountsReply::Used(true)) => Err(VolumeRefusal::Busy { name, node }),
+        Err(MountsError::Refused(refusal)) => Err(refusal),
+        Err(MountsError::Unanswered(late @ (MeshError::TimedOut(_) | MeshError::Congested(_)))) => {
+            Err(VolumeRefusal::Stays { name, why: late.to_string() })
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Whether a volume is mounted in another one: it is mounted anew when that gets another node.
 fn is_below(inner: &Volume, outer: &Volume) -> bool {
     let paths = inner.mounted_at.as_ref().zip(outer.mounted_at.as_ref());
     paths.is_some_and(|(inner, outer)| inner != outer && Path::new(inner).starts_with(outer))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_late_node_keeps_a_mount_and_one_that_is_gone_or_starts_does_not() {
+        let node = NodeId(2);
+        let errors =
+            [MeshError::TimedOut(node), MeshError::Broken(node), MeshError::Unanswered(node)];
+        let stays = errors.map(|error| lets_go("data", (node, Err(error.into()))).is_err());
+        assert_eq!(stays, [true, false, false]);
+    }
 }

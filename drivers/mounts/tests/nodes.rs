@@ -12,7 +12,7 @@ use dunix_wire::{
 };
 use std::{
     io,
-    path::Path,
+    path::{Path, PathBuf},
     sync::{
         Arc, Condvar, Mutex, OnceLock,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -37,6 +37,8 @@ struct Noted {
     mover: OnceLock<Mounts>,
     /// A site that stalls until this node mounts, which then waits for its next deed.
     heir: OnceLock<Arc<Noted>>,
+    /// The founder's store, which is lost just when this node refuses to unmount.
+    store: OnceLock<PathBuf>,
 }
 
 impl Noted {
@@ -84,6 +86,10 @@ impl Site for Noted {
     }
 
     fn unmount(&self, volume: VolumeId) -> io::Result<()> {
+        if let Some(store) = self.store.get() {
+            std::fs::remove_dir_all(store)?;
+            return Err(io::ErrorKind::ResourceBusy.into());
+        }
         self.note(format!("unmount {volume}"));
         Ok(())
     }
@@ -203,6 +209,22 @@ fn all_nodes_follow_or_none() {
     assert!(matches!(broken, Err(MountsError::Host(_))));
     let left = runtime.block_on(second.table()).unwrap().volumes;
     assert_eq!(left.iter().map(|volume| volume.name.as_str()).collect::<Vec<_>>(), ["data"]);
+}
+
+#[test]
+fn an_unmount_that_is_refused_late_is_taken_back_even_without_a_disk() {
+    let runtime = Runtime::new().unwrap();
+    let (_segment, _, one, two) = runtime.block_on(pair());
+    let (here, there) = (Arc::<Noted>::default(), Arc::<Noted>::default());
+    let store = std::env::temp_dir().join(format!("dunix-late-{}", std::process::id()));
+    std::fs::create_dir(&store).unwrap();
+    let first = start(&one, 1, &here, Some(&store));
+    share(&runtime, [first.clone(), start(&two, 2, &there, None)]);
+    runtime.block_on(first.mount("data", "/data")).unwrap();
+    there.store.set(store).unwrap();
+    let refused = runtime.block_on(first.unmount("data")).unwrap_err();
+    assert_eq!(refused.to_string(), "volume data is in use on n2");
+    assert_eq!(here.take(), ["mount 1 /data", "unmount 1", "mount 1 /data"]);
 }
 
 #[test]
