@@ -174,3 +174,24 @@ os.setxattr(sys.argv[1], 'system.posix_acl_access', struct.pack('<I' + 'HHi' * 5
     assert!(counts.contains("dunix_volume_requests_total{volume="), "{counts}");
     assert_eq!(told, ["True 0\nFalse 0\n"; 2]);
 }
+
+/// In `/proc` such a name would be a process's, so the shim looks at the folder.
+#[test]
+fn a_name_that_is_a_number_takes_no_more_requests() {
+    const WORK: &str = "import os, sys
+os.mkdir(sys.argv[1]), os.chdir(sys.argv[1])
+folder = os.open('.', os.O_RDONLY)
+for name in map(sys.argv[2].format, range(300)): os.close(os.open(name, os.O_CREAT)), os.unlink(name, dir_fd=folder)
+os.rmdir(sys.argv[1])";
+    let name = format!("numbers-{}", std::process::id());
+    let Some(lab) = start(&name, 1) else { return };
+    let folder = format!("/{name}");
+    // The first run fills caches.
+    let [before, between, after] = ["f{}", "f{}", "{}"].map(|form| {
+        dunix(&name, &["run", "--", "python3", "-ISc", WORK, &folder, form]);
+        value(&dunix(&name, &["metrics"]), "dunix_tree_requests_total{request=\"getattr\"}")
+    });
+    end(lab);
+    let (words, numbers) = (between - before, after - between);
+    assert!(numbers < words + 150.0, "{numbers} for numbers, {words} for words");
+}

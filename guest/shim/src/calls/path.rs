@@ -127,13 +127,17 @@ fn special_folder(
 ) -> Option<[&[u8]; 2]> {
     const PROC: &[u8] = b"/proc";
     let is_number = proc_path::may_begin_number(start);
-    if (is_number || proc_path::may_begin_kernels(start))
-        && at != 0
-        && host::int_arg(args[0]) >= 0
-        && let Some(link) = descriptor::link_of(args[0], room)
-        && let Some(folder) = link.strip_prefix(PROCESS_FILES.as_bytes())
+    if (is_number || proc_path::may_begin_kernels(start)) && at != 0 && host::int_arg(args[0]) >= 0
     {
-        return (folder.ends_with(b"/fd") == is_number).then_some([PROC, folder]);
+        // Most are, which is sooner found than their path.
+        if status::has_volumes() && status::is_of_volume(args[0]) {
+            return None;
+        }
+        if let Some(link) = descriptor::link_of(args[0], room)
+            && let Some(folder) = link.strip_prefix(PROCESS_FILES.as_bytes())
+        {
+            return (folder.ends_with(b"/fd") == is_number).then_some([PROC, folder]);
+        }
     }
     let folder = if at == 0 { host::AT_FDCWD } else { host::fd_arg(host::int_arg(args[0])) };
     if proc_path::may_begin_own(start) {
@@ -143,9 +147,9 @@ fn special_folder(
         return None;
     }
     // Few folders have the number of a root, so most cost one look.
-    let here = identity(folder, c"").filter(|[_, inode]| *inode == ROOT_INODE)?;
+    let here = host::identity(folder).ok().filter(|here| here.ino == ROOT_INODE)?;
     let mut roots = [c"/proc", c"/dev/pts"].into_iter();
-    let root = roots.find(|root| identity(host::AT_FDCWD, root) == Some(here))?;
+    let root = roots.find(|root| leads_to(root, &here))?;
     Some([root.to_bytes(), &b""[..]])
 }
 
@@ -162,14 +166,12 @@ pub(super) fn sees_process_files() -> bool {
 
 /// Whether a descriptor, or `AT_FDCWD`, is the folder that has a path.
 pub(super) fn is_folder(folder: u64, wanted: &CStr) -> bool {
-    let here = identity(folder, c"");
-    here.is_some() && here == identity(host::AT_FDCWD, wanted)
+    host::identity(folder).is_ok_and(|here| leads_to(wanted, &here))
 }
 
-/// The numbers of device and inode of what a path leads to from a folder; an empty one, to that itself.
-fn identity(folder: u64, path: &CStr) -> Option<[u64; 2]> {
-    let stat = host::fstatat(folder, path.as_ptr() as u64, host::AT_EMPTY_PATH).ok()?;
-    Some([stat.dev, stat.ino])
+fn leads_to(path: &CStr, file: &Stat) -> bool {
+    host::fstatat(host::AT_FDCWD, path.as_ptr() as u64, 0)
+        .is_ok_and(|found| [found.dev, found.ino] == [file.dev, file.ino])
 }
 
 /// The same for a path at `args[at]` that is below `/proc` or a device.
