@@ -12,38 +12,48 @@ use rustix::{
     fs::{AtFlags, Mode, OFlags, SeekFrom, Stat, seek},
 };
 use std::{
+    collections::BTreeSet,
     fs::File,
     io::{self, Read},
     path::{Path, PathBuf},
+    sync::{Mutex, MutexGuard, PoisonError},
 };
 
 const SHARDS: u64 = 256;
 
 pub(crate) struct Objects {
     root: OwnedFd,
+    /// The files that may have one. The host is asked about no others: a name that it lacks is dear to look up, and stays in its cache.
+    made: Mutex<BTreeSet<Ino>>,
 }
 
 impl Objects {
     /// Opens the store in `upper`, or makes it. What `keeps` does not say of is removed: no name leads there.
     pub(crate) fn open_store(upper: &Path, keeps: impl Fn(Ino) -> bool) -> io::Result<Objects> {
         let path = upper.join("objects");
+        let mut made = BTreeSet::new();
         for shard in 0..SHARDS {
             let shard = path.join(format!("{shard:02x}"));
             std::fs::create_dir_all(&shard)?;
             for object in std::fs::read_dir(shard)? {
                 let object = object?;
                 let ino = object.file_name().to_str().map(|name| u64::from_str_radix(name, 16));
-                if !ino.and_then(Result::ok).is_some_and(|ino| keeps(Ino(ino))) {
+                if let Some(ino) = ino.and_then(Result::ok).map(Ino).filter(|ino| keeps(*ino)) {
+                    made.insert(ino);
+                } else {
                     std::fs::remove_file(object.path())?;
                 }
             }
         }
         let flags = OFlags::DIRECTORY | OFlags::CLOEXEC;
-        Ok(Objects { root: rustix::fs::open(&path, flags, Mode::empty())? })
+        Ok(Objects { root: rustix::fs::open(&path, flags, Mode::empty())?, made: Mutex::new(made) })
     }
 
     /// Opens the object of a file, if it has one.
     pub(crate) fn open(&self, ino: Ino) -> Result<Option<File>, Errno> {
+        if !self.made().contains(&ino) {
+            return Ok(None);
+        }
         let flags = OFlags::RDWR | OFlags::CLOEXEC;
         match rustix::fs::openat(&self.root, name(ino), flags, Mode::empty()) {
             Ok(fd) => Ok(Some(File::from(fd))),
@@ -63,6 +73,7 @@ impl Objects {
     }
 
     fn open_making(&self, ino: Ino, flags: OFlags) -> Result<File, Errno> {
+        self.made().insert(ino);
         let flags = flags | OFlags::RDWR | OFlags::CREATE | OFlags::CLOEXEC;
         let fd = rustix::fs::openat(&self.root, name(ino), flags, Mode::from_raw_mode(0o600));
         fd.map(File::from).map_err(errno)
@@ -70,11 +81,17 @@ impl Objects {
 
     /// Returns an object's attributes, if there is one.
     pub(crate) fn stat(&self, ino: Ino) -> Option<Stat> {
+        if !self.made().contains(&ino) {
+            return None;
+        }
         rustix::fs::statat(&self.root, name(ino), AtFlags::SYMLINK_NOFOLLOW).ok()
     }
 
     /// Removes the object of a file that is no more; that it had none is no error.
     pub(crate) fn remove(&self, ino: Ino) {
+        if !self.made().remove(&ino) {
+            return;
+        }
         match rustix::fs::unlinkat(&self.root, name(ino), AtFlags::empty()) {
             Ok(()) | Err(rustix::io::Errno::NOENT) => {}
             Err(error) => tracing::warn!(?ino, %error, "an object stays behind"),
@@ -100,6 +117,10 @@ impl Objects {
 
     pub(crate) fn sync(&self) -> Result<(), Errno> {
         sync_all(&self.root)
+    }
+
+    fn made(&self) -> MutexGuard<'_, BTreeSet<Ino>> {
+        self.made.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -177,6 +198,22 @@ fn name(ino: Ino) -> String {
 mod tests {
     use super::*;
     use std::os::unix::fs::{FileExt, MetadataExt};
+
+    #[test]
+    fn only_what_was_made_or_kept_is_looked_for() {
+        let (upper, [kept, made, other]) = (tempfile::tempdir().unwrap(), [7, 8, 9].map(Ino));
+        let open_store = || Objects::open_store(upper.path(), |_| true).unwrap();
+        open_store().create(kept).unwrap();
+        let objects = open_store();
+        objects.create(made).unwrap();
+        open_store().create(other).unwrap();
+        for ino in [kept, made, other] {
+            let found = [objects.stat(ino).is_some(), objects.open(ino).unwrap().is_some()];
+            assert_eq!(found, [ino != other; 2]);
+            objects.remove(ino);
+        }
+        assert!(list(upper.path()).unwrap().into_iter().map(|(ino, _)| ino).eq([other]));
+    }
 
     #[test]
     fn a_copy_has_the_holes_of_its_original() {
