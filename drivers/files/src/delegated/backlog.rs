@@ -17,6 +17,8 @@ const HEADER_BYTES_MAX: usize = 64 << 10;
 const CHANGE_BYTES: usize = 96;
 /// So many calls wait at most; whoever makes more waits with them.
 const WAITING_MAX: usize = 4;
+/// So many changes are more than it takes to replace a file: others are likely to follow.
+const STREAM_MIN: usize = 8;
 
 #[derive(Default)]
 pub(super) struct Backlog {
@@ -66,6 +68,13 @@ impl Backlog {
     /// Whether the authority has this call, and all before.
     pub(super) fn is_told(&self, number: u64) -> bool {
         number <= self.told
+    }
+
+    /// Whether a call is still being filled, and has many changes already.
+    pub(super) fn is_streaming(&self, number: u64) -> bool {
+        self.waiting
+            .back()
+            .is_some_and(|last| last.number == number && last.changes.len() >= STREAM_MIN)
     }
 
     /// The call to wait for, if too many wait.
@@ -164,6 +173,18 @@ mod tests {
         assert!(backlog.take(1).is_none() && backlog.is_written(Ino(8)), "on its way");
         backlog.settle(1);
         assert_eq!(backlog.written().collect::<Vec<_>>(), [Ino(7)]);
+    }
+
+    #[test]
+    fn many_changes_stream_until_their_call_is_full() {
+        let mut backlog = Backlog::default();
+        for _ in 0..STREAM_MIN {
+            assert!(!backlog.is_streaming(1));
+            backlog.push(write(7, 0, 2), b"ab");
+        }
+        assert!(backlog.is_streaming(1));
+        assert_eq!(backlog.push(write(7, 0, 1 << 20), &vec![0; PAYLOAD_BYTES_MAX]), Some(2));
+        assert!(!backlog.is_streaming(1) && !backlog.is_streaming(2));
     }
 
     #[test]

@@ -284,6 +284,11 @@ impl Delegated {
         self.backlog.written().collect()
     }
 
+    /// Whether a call is likely to get more changes if it waits.
+    pub(crate) fn is_streaming(&self, call: u64) -> bool {
+        self.backlog.is_streaming(call)
+    }
+
     /// Takes the next call, unless it is a later one than `last`; one at a time, until it is [told](Delegated::told).
     pub(crate) fn take(&mut self, last: u64) -> Option<Batch> {
         self.backlog.take(last)

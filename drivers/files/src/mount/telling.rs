@@ -20,6 +20,9 @@ use std::{sync::Arc, time::Duration};
 
 /// How long the authority may not know of a change for which nobody asks.
 const TELL_WITHIN: Duration = Duration::from_millis(5);
+/// And how much longer, if many have come by then: a call costs the authority as much as a dozen changes. Its answer has to come while the
+/// last one is believed, that there is room.
+const STREAM_FOR: Duration = Duration::from_millis(35);
 /// A directory that was handed over and not changed for so long is given back: others would wait for it if this node were to vanish.
 const IDLE_FOR: Duration = Duration::from_secs(1);
 
@@ -150,6 +153,10 @@ impl Mount {
             self.files.0.runtime.spawn(async move {
                 mount.tell(call - 1, None).await;
                 tokio::time::sleep(TELL_WITHIN).await;
+                let is_streaming = mount.delegated().is_streaming(call);
+                if is_streaming {
+                    tokio::time::sleep(STREAM_FOR).await;
+                }
                 mount.tell(call, None).await;
             });
         }
