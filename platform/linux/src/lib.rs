@@ -48,6 +48,7 @@ pub mod sock_diag;
 pub mod socket_options;
 pub mod stand_in;
 pub mod tap;
+pub mod tcp_repair;
 pub mod terminal;
 pub mod terminal_calls;
 pub mod transparent;

@@ -109,10 +109,19 @@ pub fn set(socket: BorrowedFd<'_>, (level, name, value): &Setting) -> Result<()>
     if !listed().any(|option| option == (*level, *name)) {
         return Err(Errno::NOPROTOOPT);
     }
+    set_plain(socket, (*level, *name), value)
+}
+
+/// The same of any option whose value holds no address.
+pub(crate) fn set_plain(
+    socket: BorrowedFd<'_>,
+    (level, name): (i32, i32),
+    value: &[u8],
+) -> Result<()> {
     let bytes = libc::socklen_t::try_from(value.len()).map_err(|_| Errno::INVAL)?;
     let (raw, at) = (socket.as_raw_fd(), value.as_ptr().cast());
-    // SAFETY: the kernel reads the value, of the length given; no listed one holds an address.
-    check(unsafe { libc::setsockopt(raw, *level, *name, at, bytes) }.into()).map(drop)
+    // SAFETY: the kernel reads the value, of the length given; callers name no option that holds an address.
+    check(unsafe { libc::setsockopt(raw, level, name, at, bytes) }.into()).map(drop)
 }
 
 /// Lets nobody send descriptors to a socket of unix(7), or to those that it accepts. Before Linux 6.16 it does nothing.
