@@ -2,7 +2,7 @@
 //!
 //! Most connections are idle. Such a one has only its [`Relay`], which is [`Dormant`].
 
-use crate::{Names, lock, sockets};
+use crate::{Names, lock, sockets, taking::Taking};
 use bytes::Bytes;
 use dunix_ids::NodeId;
 use dunix_linux::messages;
@@ -153,7 +153,8 @@ impl Relay {
         let _ = socket.set_nodelay(true);
         let _ = sockopt::set_socket_oobinline(&socket, true);
         let name = (stream.peer(), connection);
-        let side = Arc::new(Side { names, name, socket, reset: Reset::default() });
+        let (reset, is_claimed, taking) = (Reset::default(), AtomicBool::new(false), Taking::new());
+        let side = Arc::new(Side { names, name, socket, reset, is_claimed, taking });
         lock(&side.names.0.relayed).insert(key_of(&side.names, name), Arc::downgrade(&side));
         let (sender, mut receiver) = stream.split();
         receiver.set_taker(side.clone());
@@ -179,6 +180,7 @@ impl Dormant for Relay {
     /// Waits for all that ends the [rest](Flow::rest) of a direction.
     fn poll_news(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let has_news = self.side.socket.poll_read_ready(cx).is_ready()
+            || self.side.taking.poll_taken(cx).is_ready()
             || self.sender.as_mut().is_some_and(|it| it.poll_closed(cx).is_ready())
             || self.receiver.as_mut().is_some_and(|it| it.poll_received(cx).is_ready());
         if has_news { Poll::Ready(()) } else { Poll::Pending }
@@ -192,6 +194,7 @@ impl Dormant for Relay {
             Some(Err(Failure::Socket(error))) => tracing::debug!(%error, "a led connection broke"),
             Some(Err(Failure::Peer)) => {
                 reset(&self.side.socket);
+                self.side.taking.note_loss();
                 tracing::debug!("a led connection lost its peer");
             }
         }
@@ -202,14 +205,20 @@ impl Dormant for Relay {
 /// This node's side of a connection.
 pub(crate) struct Side {
     names: Names,
-    name: Name,
-    socket: TcpStream,
+    pub(crate) name: Name,
+    pub(crate) socket: TcpStream,
     reset: Reset,
+    /// It has a [`Lead`](crate::Lead), or is taken.
+    pub(crate) is_claimed: AtomicBool,
+    pub(crate) taking: Taking,
 }
 
 impl Taker for Side {
     /// What fails is tried again where errors are told.
     fn put(&self, bytes: &[u8]) -> usize {
+        if self.taking.is_taken() {
+            return 0;
+        }
         let sent = send(&self.socket, bytes, AT_ONCE);
         sent.inspect_err(|errno| self.reset.note(errno.kind())).unwrap_or(0)
     }
@@ -265,10 +274,14 @@ fn key_of(names: &Names, (peer, Connection { server, client }): Name) -> u64 {
     names.0.hasher.hash_one((peer.0, server, client))
 }
 
+pub(crate) fn side_of(names: &Names, name: Name) -> Option<Arc<Side>> {
+    let side = lock(&names.0.relayed).get(&key_of(names, name)).and_then(Weak::upgrade);
+    side.filter(|side| side.name == name)
+}
+
 /// Sends an urgent byte (tcp(7), `MSG_OOB`) that the other side of a connection has read. All before it has been written.
 pub(crate) fn pass_urgent(names: &Names, name: Name, byte: u8) {
-    let side = lock(&names.0.relayed).get(&key_of(names, name)).and_then(Weak::upgrade);
-    let Some(side) = side.filter(|side| side.name == name) else { return };
+    let Some(side) = side_of(names, name) else { return };
     let socket = &side.socket;
     let urge = || send(socket, &[byte], AT_ONCE | SendFlags::OOB);
     let with_room = |_| {
@@ -326,6 +339,8 @@ async fn send_all(
     let error = loop {
         let next = async {
             tokio::select! {
+                biased;
+                () = side.taking.taken() => Some(Ok(Read::End)),
                 read = socket.async_io(Interest::READABLE, || read(socket)) => Some(read),
                 _ = sender.closed() => None,
             }
@@ -389,15 +404,14 @@ async fn inwards(
     writing: oneshot::Sender<io::ErrorKind>,
 ) -> Result<(), Failure> {
     let Some(receiver) = direction.as_mut() else { return Ok(()) };
-    let socket = &side.socket;
     let written = loop {
         let next = flow.rest(receiver.recv()).await;
         match next {
-            Some(bytes) => match Box::pin(write_all(flow, socket, &bytes)).await {
+            Some(bytes) => match Box::pin(write_all(flow, side, &bytes)).await {
                 Ok(()) => receiver.consumed(bytes.len()),
                 failed => break failed,
             },
-            None if receiver.end() == Some(StreamEnd::Finished) => break end(socket),
+            None if receiver.end() == Some(StreamEnd::Finished) => break end(side),
             None => {
                 *direction = None;
                 return Err(Failure::Peer);
@@ -414,14 +428,18 @@ async fn inwards(
 }
 
 /// Passes the end of file on. That the connection is over already is the other direction's to find.
-fn end(socket: &TcpStream) -> io::Result<()> {
-    match shutdown(socket, Shutdown::Write) {
+fn end(side: &Side) -> io::Result<()> {
+    if side.taking.is_taken() {
+        return Ok(());
+    }
+    match shutdown(&side.socket, Shutdown::Write) {
         Ok(()) | Err(Errno::NOTCONN) => Ok(()),
         Err(errno) => Err(errno.into()),
     }
 }
 
-async fn write_all(flow: &Flow, socket: &TcpStream, mut bytes: &[u8]) -> io::Result<()> {
+async fn write_all(flow: &Flow, side: &Side, mut bytes: &[u8]) -> io::Result<()> {
+    let socket = &side.socket;
     while !bytes.is_empty() {
         let write = || {
             let sent = send(socket, bytes, AT_ONCE);
@@ -431,7 +449,15 @@ async fn write_all(flow: &Flow, socket: &TcpStream, mut bytes: &[u8]) -> io::Res
             }
             Ok(sent?)
         };
-        bytes = &bytes[socket.async_io(Interest::WRITABLE, write).await?..];
+        let count = tokio::select! {
+            biased;
+            () = side.taking.taken() => {
+                side.taking.keep(bytes);
+                bytes.len()
+            }
+            count = socket.async_io(Interest::WRITABLE, write) => count?,
+        };
+        bytes = &bytes[count..];
     }
     Ok(())
 }
@@ -446,6 +472,6 @@ mod tests {
     #[test]
     fn an_idle_connection_is_small() {
         let bytes = size_of::<super::Relay>() + size_of::<super::Side>();
-        assert!(bytes <= 160, "{bytes} bytes");
+        assert!(bytes <= 168, "{bytes} bytes");
     }
 }

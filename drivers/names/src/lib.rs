@@ -27,6 +27,7 @@ mod passing;
 mod refusal;
 mod sockets;
 mod stand_ins;
+mod taking;
 
 use bytes::Bytes;
 use dunix_ids::NodeId;
@@ -46,6 +47,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
     time::{Duration, Instant},
 };
+pub use taking::Lead;
 use tokio::task::{JoinHandle, JoinSet};
 
 /// How long a question to a peer may take: longer than it takes to give a node up, which ends it. A connection is refused for want of

@@ -18,8 +18,9 @@ use dunix_wire::processes::{SharedName, resident::HeldLock};
 use rustix::fs::OFlags;
 use std::any::Any;
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::ops::Range;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
 use tokio::sync::{Notify, oneshot};
 
@@ -289,6 +290,15 @@ impl Policy for StayHere {
     }
 }
 
+/// This node's side of a connection of TCP that is led to or from another node. Nobody else gets it while this lasts.
+pub trait Lead: Send {
+    /// That node.
+    fn peer(&self) -> NodeId;
+    fn socket(&self) -> BorrowedFd<'_>;
+    /// Has it send an end of file and leave the socket alone. The result brings what has come until the other side's end, unless some was lost.
+    fn take(self: Box<Self>) -> oneshot::Receiver<Vec<u8>>;
+}
+
 /// Answers the doorbell's operations on terminals and ports, and hears of lost terminals.
 pub trait Extension: Send + Sync + 'static {
     /// A call whose operation this driver does not know. Must not block; the answer may be given
@@ -337,6 +347,10 @@ pub trait Extension: Send + Sync + 'static {
         _to: NodeId,
     ) -> Boxed<'_, ()> {
         Box::pin(async {})
+    }
+    /// The lead whose socket has this name and this peer's.
+    fn lead_with(&self, _names: [SocketAddr; 2]) -> Option<Box<dyn Lead>> {
+        None
     }
     /// Answers as [`LockAct::run`] does, for all nodes. A wait that is cancelled ends with `EINTR`.
     fn handle_lock_call<'a>(

@@ -45,7 +45,7 @@ mod tracing;
 
 pub use call::{Caller, DoorbellCall, errno_of};
 pub use config::{
-    ChildQuestion, Decision, Departure, EndedRun, Extension, Keepers, LockCall, LocksAnswer,
+    ChildQuestion, Decision, Departure, EndedRun, Extension, Keepers, Lead, LockCall, LocksAnswer,
     LocksComing, LocksLeaving, NoExtension, PlaceQuestion, PlaceWish, Placement, Policy, PortCall,
     Priority, ProcessesConfig, Relief, StayHere, Ties,
 };

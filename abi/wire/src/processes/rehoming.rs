@@ -1,4 +1,4 @@
-//! Objects that get another home, because theirs is being emptied.
+//! Objects that get another home, because theirs is being emptied or is a detour.
 
 use super::UnboundSocket;
 use super::image::User;
@@ -6,11 +6,13 @@ use super::relay::Direction;
 use super::resident::{FileImage, PipeImage};
 use alloc::{boxed::Box, vec::Vec};
 use core::net::SocketAddr;
-use dunix_ids::{ObjectId, Pid};
+use dunix_ids::{NodeId, ObjectId, Pid};
 use serde::{Deserialize, Serialize};
 
 /// Most descriptions of one [`ObjectImage`].
 pub const DESCRIPTIONS_MAX: usize = 1024;
+/// Most bytes that are kept for one end of a connection that changes its home, far more than kernels hold. With more it is broken off.
+pub const FLUSHED_BYTES_MAX: usize = 64 << 20;
 
 /// Open file descriptions that have to be in one kernel.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -23,6 +25,42 @@ pub enum ObjectImage {
     Listeners(Vec<ListenerImage>),
     /// A listener of unix(7).
     Named(Box<NamedImage>),
+    /// One socket of a connection that is led between the sender and the callee.
+    Led(Box<ConnectedImage>),
+    /// Both sockets of a connection.
+    Connection(Box<[ConnectedImage; 2]>),
+}
+
+/// A connected stream socket, without its bytes.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ConnectedImage {
+    /// The node that relays it, and opens a stream that [follows](super::relay::Follows::Halted) its last one.
+    pub holder: NodeId,
+    pub names: EndNames,
+    /// As in [`UnboundSocket`].
+    pub settings: Vec<(i32, i32, Vec<u8>)>,
+    /// `st_ino`, as programs know it.
+    pub number: u32,
+    /// `st_uid` and `st_gid`.
+    pub owner: [u32; 2],
+}
+
+/// What such a socket tells of itself and its peer.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum EndNames {
+    /// Its own, and its peer's.
+    Tcp([SocketAddr; 2]),
+    Unix(UnixNames),
+}
+
+/// The same of unix(7).
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct UnixNames {
+    /// Its own; empty if it has none.
+    pub path: Vec<u8>,
+    /// `SO_PEERCRED`.
+    pub peer: Option<Pid>,
+    pub user: User,
 }
 
 /// A relay between a new pipe and the sender's.

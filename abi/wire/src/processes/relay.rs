@@ -21,6 +21,9 @@ pub enum StreamOpening {
     Checkpoint(CheckpointWish),
     /// Pages of a process that still runs, for its draft; opened by its node.
     Slice(SliceHeader),
+    /// Opened by the home of a socket, to the node that relays it. That halts and sends a byte. It goes on with the [`ObjectId`] that comes
+    /// then, or as before if the stream ends without one.
+    Switch { object: u64 },
 }
 
 /// A descriptor's stream, opened by the node that adopted the process towards the object's home.

@@ -8,11 +8,12 @@ use dunix_linux::{Errno, description_locks::PartLock};
 use dunix_locks::{FileLock, Locks};
 use dunix_names::{Kind, Names};
 use dunix_processes::{
-    Boxed, DoorbellCall, Extension, Job, LockCall, LocksAnswer, LocksLeaving, PortCall,
+    Boxed, DoorbellCall, Extension, Job, Lead, LockCall, LocksAnswer, LocksLeaving, PortCall,
     TerminalCall, errno_of,
 };
 use dunix_wire::processes::resident::HeldLock;
 use rustix::fs::OFlags;
+use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::sync::{Arc, OnceLock};
 use tokio::{runtime::Handle, sync::Notify, task::JoinSet};
@@ -122,6 +123,10 @@ impl Extension for GuestCalls {
             return Box::pin(self.names.inherit_datagrams(port, listen));
         }
         Box::pin(self.names.inherit(port, listen))
+    }
+
+    fn lead_with(&self, names: [SocketAddr; 2]) -> Option<Box<dyn Lead>> {
+        Some(Box::new(ports::Led(self.names.lead_with(names)?)))
     }
 
     fn handle_port_leaving(

@@ -3,18 +3,37 @@
 //! A caller's socket is closed here before the caller goes on: what it closes then is closed.
 
 use dunix_guest_abi::doorbell::{IS_BOUND, OP_BIND, OP_BOUND, OP_CONNECT, OP_SEND};
+use dunix_ids::NodeId;
 use dunix_linux::{Errno, Result, plain_calls, socket_options};
 use dunix_names::{Kind, Names, NamesError, is_own};
-use dunix_processes::{DoorbellCall, PortCall};
+use dunix_processes::{DoorbellCall, Lead, PortCall};
 use dunix_transport::eager;
 use rustix::net::{AddressFamily, SocketType, ipproto, sockopt};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use tokio::sync::oneshot;
 
 /// Bytes of the greatest address that matters here (`struct sockaddr_in6`).
 const ADDRESS_BYTES_MAX: usize = 28;
 /// Ports below need a capability (ip(7)).
 const FIRST_PLAIN_PORT: u16 = 1024;
+
+/// A led connection, for the driver of processes.
+pub(super) struct Led(pub(super) dunix_names::Lead);
+
+impl Lead for Led {
+    fn peer(&self) -> NodeId {
+        self.0.peer()
+    }
+
+    fn socket(&self) -> BorrowedFd<'_> {
+        self.0.socket()
+    }
+
+    fn take(self: Box<Self>) -> oneshot::Receiver<Vec<u8>> {
+        self.0.take()
+    }
+}
 
 /// Answers a call if it is about ports, else gives it back.
 pub(super) fn handle(

@@ -224,7 +224,7 @@ fn describe(
     room: usize,
 ) -> Result<Option<ConnectionImage>, Errno> {
     let (fd, stat) = (&candidate.fd, fstat(&candidate.fd)?);
-    let Some(mut socket) = image_of(node, fd, &stat)? else { return Ok(None) };
+    let Some(mut socket) = socket_image(node, fd, &stat)? else { return Ok(None) };
     let file = (stat.st_dev, stat.st_ino);
     if let Some(side) = halted.find(file) {
         let Some(Socket { fd: ours, waiting }) = side.relayed() else { return Ok(None) };
@@ -260,7 +260,11 @@ fn has_read_shut(socket: &OwnedFd) -> bool {
 }
 
 /// Describes a connected socket without what is in it; none if it cannot be relayed.
-fn image_of(node: &Node, fd: &OwnedFd, stat: &Stat) -> Result<Option<SocketImage>, Errno> {
+pub(crate) fn socket_image(
+    node: &Node,
+    fd: &OwnedFd,
+    stat: &Stat,
+) -> Result<Option<SocketImage>, Errno> {
     const FAMILIES: [AddressFamily; 3] =
         [AddressFamily::UNIX, AddressFamily::INET, AddressFamily::INET6];
     let flags = fcntl_getfl(fd)?;
@@ -311,7 +315,7 @@ pub(crate) fn relayable(
     };
     let look = |(object, fd): (u64, OwnedFd)| {
         let stat = fstat(&fd).ok().filter(|stat| is_free(&fd, stat))?;
-        let image = image_of(node, &fd, &stat).ok()??;
+        let image = socket_image(node, &fd, &stat).ok()??;
         let number = u32::try_from(stat.st_ino).ok()?;
         let peer = peers.get(&number).map(|socket| socket.peer);
         // As if one process had them all.
@@ -337,7 +341,7 @@ pub(crate) fn new_to_relay(
     socket: &OwnedFd,
     called: &[Arc<Object>],
 ) -> Option<SocketImage> {
-    let image = image_of(node, socket, &fstat(socket).ok()?).ok()??;
+    let image = socket_image(node, socket, &fstat(socket).ok()?).ok()??;
     let number = |fd: &OwnedFd| u32::try_from(fstat(fd).ok()?.st_ino).ok();
     let copy = |fd: &OwnedFd| fcntl_dupfd_cloexec(fd, 0).ok();
     let link = format!("socket:[{}]", number(socket)?).into_bytes();

@@ -71,7 +71,7 @@ mod written;
 
 pub(crate) use arrive::{Arrival, Arriving};
 pub use checkpoint::Checkpoint;
-pub(crate) use connections::{Begin, MadeConnection, new_to_relay, relayable};
+pub(crate) use connections::{Begin, MadeConnection, new_to_relay, relayable, socket_image};
 pub(crate) use donor::Donor;
 pub(crate) use draft::{Draft, Laid};
 pub(crate) use freeze::Frozen;
@@ -83,7 +83,7 @@ pub(crate) use made::Made;
 pub(crate) use mappings::shared_areas_of;
 pub(crate) use named::{Away, Hidden, is_hidden_name};
 pub(crate) use objects::Objects;
-pub(crate) use opened::{inherit_number, make_known, sweep_numbers};
+pub(crate) use opened::{has_numbers_to_spare, inherit_number, make_known, sweep_numbers};
 pub(crate) use patterns::Patterns;
 pub(crate) use pipes::{MadePipe, empty_pipe_image, pipe_image};
 pub(crate) use program_copy::ProgramCopies;

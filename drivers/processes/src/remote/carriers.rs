@@ -28,12 +28,16 @@ use rustix::net::sockopt;
 use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
 /// How long a socket waits for the node that its process is said to have gone to.
 const CLAIMED_WITHIN: Duration = Duration::from_secs(30);
+/// The age of a relay at which it is first asked whether its socket can [leave](super::rehoming): most have ended by then. Further looks are at
+/// four times the age of the last; after so many it stays.
+pub(super) const FIRST_LOOK: Duration = Duration::from_millis(50);
+const LOOKS_MAX: u32 = 6;
 
 /// The sockets, by the objects that they were.
 #[derive(Debug, Default)]
@@ -51,6 +55,20 @@ struct Carried {
     /// It has all that came for it, and nobody relays it.
     complete: Option<OwnedFd>,
     next: Next,
+    /// When its present relay began, and how often it was looked at since.
+    since: Instant,
+    looks: u32,
+}
+
+/// A socket whose relay runs.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Running {
+    pub(super) serial: u64,
+    pub(super) holder: NodeId,
+    /// That of the relay.
+    pub(super) age: Duration,
+    /// Whether it is its turn to be looked at.
+    pub(super) is_due: bool,
 }
 
 /// A stream by which a node relays a socket.
@@ -74,7 +92,26 @@ enum Next {
 impl Carriers {
     fn begin(&self, object: u64, carrier: NodeId, relay: Arc<Relay>) {
         let (heirs, halts, complete, next) = (Vec::new(), 0, None, Next::Unknown);
-        lock(&self.0).insert(object, Carried { relay, carrier, heirs, halts, complete, next });
+        let (since, looks) = (Instant::now(), 0);
+        let socket = Carried { relay, carrier, heirs, halts, complete, next, since, looks };
+        lock(&self.0).insert(object, socket);
+    }
+
+    /// How long it is until one is due for a look.
+    pub(super) fn next_look(&self) -> Option<Duration> {
+        let next = lock(&self.0).values().filter_map(Carried::due).min()?;
+        Some(next.saturating_duration_since(Instant::now()))
+    }
+
+    /// All that run; those that are due have had their look by this.
+    pub(super) fn look(&self) -> Vec<Running> {
+        let (mut all, now) = (lock(&self.0), Instant::now());
+        let look = |(serial, socket): (&u64, &mut Carried)| {
+            let is_due = socket.due().is_some_and(|due| due <= now);
+            socket.looks += u32::from(is_due);
+            Running { serial: *serial, holder: socket.carrier, age: now - socket.since, is_due }
+        };
+        all.iter_mut().filter(|(_, socket)| socket.heirs.is_empty()).map(look).collect()
     }
 
     /// This side of a relay with a node.
@@ -186,6 +223,12 @@ impl Carriers {
 impl Carried {
     fn go_on(&mut self, node: NodeId) {
         (self.carrier, self.heirs, self.complete) = (node, Vec::new(), None);
+        (self.since, self.looks) = (Instant::now(), 0);
+    }
+
+    fn due(&self) -> Option<Instant> {
+        let is_wanted = self.heirs.is_empty() && self.looks < LOOKS_MAX;
+        is_wanted.then(|| self.since + FIRST_LOOK * 4u32.pow(self.looks))
     }
 }
 
@@ -233,6 +276,7 @@ impl Node {
             let Some(Carrier { node, pid, stream }) = next else { break };
             keep_for(Some(node));
             let (orders, bearing) = (relay.again(), self.bearing(node, (name, true)));
+            self.look_for_detours();
             let writer = Some(Writer::new(self.clone(), pid));
             let (stream, is_closed) = (stream.split(), self.is_closed_at(node, object));
             let ended = relay_socket(socket, &relay, stream, orders, bearing, writer, is_closed);
@@ -253,6 +297,26 @@ impl Node {
         if carriers.end(object) {
             keep_for(None);
         }
+    }
+
+    /// The same for whoever is expected, once it is known what has come for the socket by another way.
+    pub(super) async fn carry_after(
+        self: Arc<Node>,
+        mut to_carry: ToCarry,
+        rest: oneshot::Receiver<Vec<u8>>,
+    ) {
+        let Ok(waiting) = rest.await else {
+            self.homes.carriers.end(to_carry.object);
+            return;
+        };
+        to_carry.socket.waiting = waiting;
+        self.carry(to_carry, None).await;
+    }
+
+    /// A socket that has come from a node waits for the relay of another one.
+    pub(super) fn pass_carried(&self, object: u64, from: NodeId, to: NodeId) {
+        let halts = self.homes.carriers.expect(object, vec![from, to]).unwrap_or_default();
+        self.carrier_left((object, halts), from, false);
     }
 
     /// Whether the node that relays a socket says that nobody has it any more.

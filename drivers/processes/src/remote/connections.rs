@@ -5,6 +5,7 @@ use super::RemoteFd;
 use super::aside::Aside;
 use super::execute::failed;
 use super::homes::{Object, Purpose};
+use super::rehoming::Gate;
 use super::watch::{OUT, has_hung_up, ready_now};
 use crate::host;
 use crate::node::{Node, lock};
@@ -45,6 +46,8 @@ struct Connection {
     is_relayed: bool,
     /// The node that says when it is closed.
     kept_for: Option<NodeId>,
+    /// Made for the first question.
+    gate: Option<Arc<Gate>>,
 }
 
 /// While it lives a connection can be asked.
@@ -58,7 +61,8 @@ impl Connections {
     /// A relay is about to have the connection `fd`.
     pub(super) fn keep(&self, serial: u64, fd: &OwnedFd) -> Result<Connected, Errno> {
         let fd = fcntl_dupfd_cloexec(fd, 0)?.into();
-        lock(&self.0).insert(serial, Connection { fd, is_relayed: true, kept_for: None });
+        lock(&self.0)
+            .insert(serial, Connection { fd, is_relayed: true, kept_for: None, gate: None });
         Ok(Connected { all: self.clone(), serial })
     }
 
@@ -67,7 +71,12 @@ impl Connections {
         lock(&self.0).values().filter_map(|it| Some(fstat(&it.fd).ok()?.st_ino)).collect()
     }
 
-    fn get(&self, serial: u64) -> Option<OwnedFd> {
+    /// What questions to it pass.
+    pub(super) fn gate(&self, serial: u64) -> Option<Arc<Gate>> {
+        Some(lock(&self.0).get_mut(&serial)?.gate.get_or_insert_default().clone())
+    }
+
+    pub(super) fn get(&self, serial: u64) -> Option<OwnedFd> {
         fcntl_dupfd_cloexec(&lock(&self.0).get(&serial)?.fd, 0).ok()
     }
 

@@ -71,13 +71,15 @@ impl Node {
         let (ticket, called) = (request.ticket, request.object);
         let kept = self.homes.get(called);
         let demand = kept.as_ref().and_then(|object| Demand::of(&request.call, object.purpose));
+        let gate = if kept.is_none() { self.homes.connections.gate(called) } else { None };
         let outcome = match kept.or_else(|| self.connection(called)) {
             Some(object) if object.purpose == Purpose::Forward => None,
             None if self.homes.is_replaced(called) => None,
             None => Some(Err(Errno::BADF)),
             Some(object) => {
                 let run = pin!(self.run_request(from, (object.clone(), request), &cancelled));
-                object.gate().pass(&cancelled, run).await
+                let gate = gate.as_deref().unwrap_or_else(|| object.gate());
+                gate.pass(&cancelled, run).await
             }
         };
         self.homes.end_call(from, ticket);

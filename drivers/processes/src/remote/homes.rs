@@ -29,7 +29,7 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 
 /// Most objects that a node keeps for others; at the limit a remote exec is refused (`ENFILE`).
 const OBJECTS_MAX: usize = 65536;
@@ -101,6 +101,8 @@ pub(crate) struct Homes {
     pub(super) connections: Connections,
     /// Held by who [gives them away](super::rehoming).
     pub(super) rehoming: tokio::sync::Mutex<()>,
+    /// Wakes who looks for connections that only pass through.
+    pub(super) looks: OnceLock<mpsc::Sender<()>>,
     past: Past,
 }
 
@@ -141,9 +143,20 @@ impl Homes {
     pub(crate) fn new() -> Result<Homes> {
         let past = Past::default();
         let carried = Carried::new(past.clone());
-        let (kept, heirs, carriers, connections, rehoming) = Default::default();
+        let (kept, heirs, carriers, connections, rehoming, looks) = Default::default();
         let (watches, edges) = (Watches::new()?, Edges::new()?);
-        Ok(Homes { kept, watches, carried, edges, heirs, carriers, connections, rehoming, past })
+        Ok(Homes {
+            kept,
+            watches,
+            carried,
+            edges,
+            heirs,
+            carriers,
+            connections,
+            rehoming,
+            looks,
+            past,
+        })
     }
 
     /// Keeps an object for a node and names it; a description that is kept for calls already has
@@ -200,17 +213,23 @@ impl Homes {
     pub(super) fn replace(&self, serial: u64, nothing: OwnedFd, next: Successor) {
         let forward = Object::new(nothing, Purpose::Forward, Vec::new());
         let mut kept = lock(&self.kept);
-        if kept.replaced.len() >= OBJECTS_MAX {
-            let oldest = kept.replaced.keys().copied().find(|it| !kept.objects.contains_key(it));
-            if let Some(oldest) = oldest {
-                kept.replaced.remove(&oldest);
-            }
-        }
-        kept.replaced.insert(serial, next);
+        kept.note_replaced(serial, next);
         let Some(held) = kept.remove(serial) else { return };
         self.watches.forget_object(serial);
         self.note_unused([&held]);
         kept.objects.insert(serial, Held { object: forward.into(), ..held });
+    }
+
+    /// A relayed socket has got another home.
+    pub(super) fn note_replaced(&self, serial: u64, next: Successor) {
+        lock(&self.kept).note_replaced(serial, next);
+    }
+
+    /// A number for one that gets this home.
+    pub(super) fn next_serial(&self) -> u64 {
+        let mut kept = lock(&self.kept);
+        kept.last += 1;
+        kept.last
     }
 
     /// Whether an object has got another home.
@@ -489,6 +508,16 @@ impl Homes {
 }
 
 impl Kept {
+    fn note_replaced(&mut self, serial: u64, next: Successor) {
+        if self.replaced.len() >= OBJECTS_MAX {
+            let oldest = self.replaced.keys().copied().find(|it| !self.objects.contains_key(it));
+            if let Some(oldest) = oldest {
+                self.replaced.remove(&oldest);
+            }
+        }
+        self.replaced.insert(serial, next);
+    }
+
     fn remove(&mut self, serial: u64) -> Option<Held> {
         let held = self.objects.remove(&serial)?;
         if let Some(file) = held.object.file {

@@ -362,6 +362,11 @@ impl Handler for MeshFace {
             StreamOpening::Slice(header) => {
                 self.0.runtime.spawn(self.0.clone().take_slice(from, header, stream));
             }
+            StreamOpening::Switch { object: serial } => {
+                self.0
+                    .runtime
+                    .spawn(self.0.clone().switch(ObjectId { home: from, serial }, stream));
+            }
             StreamOpening::Checkpoint(wish) => {
                 self.0.runtime.spawn(self.0.clone().give_image(wish, stream));
             }

@@ -72,7 +72,7 @@ struct Aim {
     fixed: u32,
 }
 
-/// A relay that keeps to its pipe while this lasts: heirs are told of that.
+/// A relay that keeps to its pipe or socket while this lasts: heirs are told of that.
 #[derive(Debug)]
 pub(crate) struct Fixed(Arc<Relay>);
 
@@ -93,6 +93,25 @@ impl Clone for Fixed {
 impl Drop for Fixed {
     fn drop(&mut self) {
         lock(&self.aim).fixed -= 1;
+    }
+}
+
+/// While it lives, a socket's relay may be getting [another home](super::rehoming).
+#[derive(Debug)]
+pub(super) struct Switching(Arc<Relay>);
+
+impl Switching {
+    pub(super) fn aim_at(&self, next: ObjectId) {
+        let mut aim = lock(&self.0.aim);
+        if let StandsFor::Connection(object) | StandsFor::Pair(object) = &mut aim.stands_for {
+            *object = next;
+        }
+    }
+}
+
+impl Drop for Switching {
+    fn drop(&mut self) {
+        self.0.standing.change(|it| it.is_switching = false);
     }
 }
 
@@ -121,6 +140,8 @@ struct Standing {
     heirs: u32,
     /// Nobody writes here any more, and all has arrived.
     is_drained: bool,
+    /// It has a [`Switching`].
+    is_switching: bool,
 }
 
 /// How a socket's relay goes on.
@@ -239,6 +260,24 @@ impl Relay {
         may
     }
 
+    /// None if anybody counts on its home, or has halted it.
+    pub(super) fn try_switch(self: &Arc<Relay>) -> Option<Switching> {
+        let aim = lock(&self.aim);
+        let begins = |it: &mut Standing| {
+            it.course == Course::Runs && !std::mem::replace(&mut it.is_switching, true)
+        };
+        (aim.fixed == 0 && self.standing.change(begins)).then(|| Switching(self.clone()))
+    }
+
+    pub(super) fn is_switching(&self) -> bool {
+        self.standing.get().is_switching
+    }
+
+    /// Waits until it is not.
+    pub(super) async fn switched(&self) {
+        self.standing.until(|it| (!it.is_switching).then_some(())).await;
+    }
+
     fn stands_for(&self) -> StandsFor {
         lock(&self.aim).stands_for
     }
@@ -340,8 +379,15 @@ impl Relay {
 
     /// Waits until all that was written so far has reached its home, or never will.
     pub(crate) async fn drain(&self) {
-        let (done, drained) = oneshot::channel();
-        self.order(Order::Drain(done), drained).await;
+        loop {
+            let ((done, drained), socket) = (oneshot::channel(), self.socket());
+            let is_drained = self.order(Order::Drain(done), drained).await;
+            if is_drained || (!self.is_switching() && self.socket() == socket) {
+                return;
+            }
+            // Its next pump has the rest.
+            self.switched().await;
+        }
     }
 
     /// Gives the pump an order and waits for its answer, or its end; says whether it has answered.
@@ -581,6 +627,19 @@ mod tests {
         assert!(!relay.try_aim_at(PIPE, false));
         drop(fixed);
         assert!(relay.try_aim_at(PIPE, false), "the move was given up");
+    }
+
+    #[test]
+    fn a_socket_keeps_the_home_that_a_move_counts_on() {
+        let relay = Arc::new(Relay::new((0, 0), None, StandsFor::Pair(PIPE)).0);
+        let (fixed, next) = (relay.fix(), ObjectId { home: NodeId(2), ..PIPE });
+        assert!(relay.try_switch().is_none());
+        drop(fixed);
+        let switching = relay.try_switch().unwrap();
+        assert!(relay.try_switch().is_none() && relay.is_switching());
+        switching.aim_at(next);
+        drop(switching);
+        assert_eq!((relay.stands_for(), relay.is_switching()), (StandsFor::Pair(next), false));
     }
 
     #[tokio::test]

@@ -9,7 +9,7 @@
 use super::RemoteFd;
 use super::pump::Socket;
 use super::rebuild::PendingRelay;
-use super::relay::{Halt, Relay, StandsFor};
+use super::relay::{Fixed, Halt, Relay, StandsFor};
 use crate::call::DoorbellCall;
 use crate::host;
 use crate::moving::{Begin, MadeConnection};
@@ -34,6 +34,8 @@ use tokio::task::JoinSet;
 const AT_ONCE: i32 = 0x40;
 /// How long a home may take to end its side. One that does not answer is dead soon, and its sockets with it.
 const HALTED_WITHIN: Duration = Duration::from_secs(10);
+/// How long frozen processes wait for relays that are getting another home. Then those stay behind, for calls.
+const SWITCHED_WITHIN: Duration = Duration::from_secs(2);
 
 /// What brings or is to bring the bytes of frozen processes' sockets. Dropped, relays that nobody has [taken along](HaltedSide::take_along)
 /// begin anew.
@@ -205,6 +207,7 @@ impl Node {
 
     /// Halts the relays of sockets that nobody but frozen processes has, which may go to a node.
     pub(crate) async fn halt_relays(self: &Arc<Node>, frozen: &[Pid], to: NodeId) -> HaltedRelays {
+        let _fixed = self.fix_sockets(frozen).await;
         let (mut sockets, suspects) = self.look(|state| state.sockets_of(frozen, to));
         if !suspects.is_empty() {
             // Most have closed what they shared with a child.
@@ -231,6 +234,19 @@ impl Node {
         let node = Some(self.clone()).filter(|_| !all.is_empty());
         let pid = frozen.first().copied();
         HaltedRelays { node, pid, all, have_gone: AtomicBool::new(false) }
+    }
+
+    /// Has the sockets of processes keep their homes, or those that they are just getting.
+    async fn fix_sockets(&self, pids: &[Pid]) -> Vec<Fixed> {
+        let fixed: Vec<Fixed> = self.look(|state| {
+            let theirs = pids.iter().filter_map(|pid| state.locals.get(pid));
+            theirs.flat_map(|local| local.remote.sockets()).map(Relay::fix).collect()
+        });
+        let until = tokio::time::Instant::now() + SWITCHED_WITHIN;
+        for relay in &fixed {
+            let _ = tokio::time::timeout_at(until, relay.switched()).await;
+        }
+        fixed
     }
 
     /// Halts relays with one home on both sides.
@@ -292,7 +308,8 @@ impl State {
             self.locals.iter().partition(|(pid, _)| pids.contains(pid));
         let mut sockets = BTreeMap::<NodeId, Sockets>::new();
         let mut relays = BTreeSet::new();
-        for relay in theirs.iter().flat_map(|(_, local)| local.remote.sockets()) {
+        let relayed = theirs.iter().flat_map(|(_, local)| local.remote.sockets());
+        for relay in relayed.filter(|relay| !relay.is_switching()) {
             if let Some(object) = relay.socket().filter(|_| relays.insert(Arc::as_ptr(relay))) {
                 sockets.entry(object.home).or_default().relayed.push(relay.clone());
             }

@@ -148,7 +148,7 @@ impl Node {
         match pending.direction {
             Direction::Read => on.spawn(node.relay_reading(pid, pending)),
             Direction::Write => on.spawn(node.relay_writing(pid, pending)),
-            Direction::Both => on.spawn(node.relay_both(pid, pending)),
+            Direction::Both => on.spawn(node.relay_both(pid, pending, None)),
         };
     }
 
@@ -227,9 +227,18 @@ impl Node {
         self.send_out(outlet, (sender, None), orders);
     }
 
-    async fn relay_both(self: Arc<Node>, pid: Pid, pending: PendingRelay) {
+    /// Holder: relays a socket, by a stream that may have been `opened` already.
+    pub(super) async fn relay_both(
+        self: Arc<Node>,
+        pid: Pid,
+        pending: PendingRelay,
+        mut opened: Option<MeshStream>,
+    ) {
         let PendingRelay { object, direction, socket, end: _end, relay, orders, follows } = pending;
-        if let Some(stream) = self.open_relay(object, pid, direction, follows).await {
+        if opened.is_none() {
+            opened = self.open_relay(object, pid, direction, follows).await;
+        }
+        if let Some(stream) = opened {
             let bearing = self.bearing(object.home, (object, false));
             let (stream, is_closed) = (stream.split(), std::future::ready(false));
             match relay_socket(socket, &relay, stream, orders, bearing, None, is_closed).await {

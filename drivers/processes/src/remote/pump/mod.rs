@@ -26,6 +26,8 @@ use dunix_linux::Errno;
 use dunix_streams::Gathering;
 use dunix_transport::{StreamEnd, StreamReceiver, StreamSender};
 use dunix_wire::frame::STREAM_WINDOW_BYTES;
+use dunix_wire::processes::BorneKind;
+use dunix_wire::processes::rehoming::FLUSHED_BYTES_MAX;
 use dunix_wire::processes::relay::Redirection;
 use local::{End, Local, READABLE, SOCKET_CHUNK, Taken, held};
 use pipe_end::PipeEnd;
@@ -297,7 +299,7 @@ enum Received {
 #[derive(Default)]
 struct Waiting {
     pieces: VecDeque<Bytes>,
-    /// So many bytes came by an earlier stream, which hears nothing of them.
+    /// So many bytes came by an earlier stream or were [flushed](Waiting::flush): this one hears nothing of them.
     inherited: usize,
 }
 
@@ -312,6 +314,21 @@ impl Waiting {
         let inherited = self.inherited.min(count);
         self.inherited -= inherited;
         stream.consumed(count - inherited);
+    }
+
+    /// Lets more come, as if all had been written.
+    fn flush(&mut self, stream: &mut StreamReceiver) {
+        let all: usize = self.pieces.iter().map(Bytes::len).sum();
+        stream.admit();
+        stream.consumed(all - std::mem::replace(&mut self.inherited, all));
+    }
+
+    async fn write_all(&mut self, local: &Local, stream: &mut StreamReceiver) -> Result<(), Errno> {
+        while let Some(piece) = self.pieces.front() {
+            let count = local.write(piece, &[]).await?;
+            self.written(count, stream);
+        }
+        Ok(())
     }
 
     fn into_bytes(self) -> Vec<u8> {
@@ -344,11 +361,14 @@ async fn take_in(
             }
             continue;
         }
+        let flushes = now == Course::Ends && relay.is_switching();
         match now {
             Course::Runs if has_ended => return Received::Finished,
             Course::Ends if has_ended => return Received::Halted,
             // All that an earlier stream has brought is written.
             Course::Runs => stream.admit(),
+            _ if flushes && waiting.inherited > FLUSHED_BYTES_MAX => return Received::Broken,
+            _ if flushes => waiting.flush(stream),
             _ => {}
         }
         tokio::select! {
@@ -361,6 +381,13 @@ async fn take_in(
                 None => return Received::Broken,
             },
             mut message = borne.next() => {
+                // Its sender takes all before it for written.
+                if flushes
+                    && message.kind != BorneKind::Refusal
+                    && Box::pin(waiting.write_all(local, stream)).await.is_err()
+                {
+                    return Received::ReaderGone;
+                }
                 if message.sender.is_some() {
                     // It would write in this daemon's name.
                     stream.set_taker(Arc::new(|_: &[u8]| 0_usize));
@@ -470,6 +497,8 @@ pub(super) async fn relay_socket(
         Received::ReaderGone if is_unix && !has_hung_up(&fd) => bearer.bear_refusal(),
         Received::ReaderGone | Received::Halted => {}
     }
+    // It could not flush.
+    let _fixed = (ended == Received::ReaderGone).then(|| relay.fix());
     let _ = outgoing.await;
     let fd = rustix::io::fcntl_dupfd_cloexec(&fd, 0)?;
     Ok(match ended {

@@ -3,7 +3,7 @@
 //! A pipe on which only calls are made goes as a whole, with what is in it. Of one that has relays, the ends that write get a pipe of
 //! their own with a further relay, and so do those that read: then it has relays only.
 //!
-//! Refuses: terminals, FIFOs, counters and timers, files that are locked or have no name, and all sockets but listeners and unconnected ones of UDP.
+//! Refuses: terminals, FIFOs, counters and timers, files that are locked or have no name, and all sockets that calls are made on but listeners and unconnected ones of UDP.
 
 use super::named;
 use crate::moving::{MadePipe, empty_pipe_image, make_known, pipe_image};
@@ -162,7 +162,7 @@ fn reads(end: &OwnedFd) -> bool {
     access(end.as_fd()) != OFlags::WRONLY
 }
 
-fn address_of(socket: &OwnedFd) -> Option<SocketAddr> {
+pub(super) fn address_of(socket: &OwnedFd) -> Option<SocketAddr> {
     getsockname(socket).ok()?.try_into().ok()
 }
 
@@ -220,6 +220,8 @@ impl Node {
                 let (socket, _known) = self.listen_by_name(*image).await?;
                 self.keep_all(from, vec![socket], RemoteKind::Socket, None)
             }
+            ObjectImage::Led(image) => self.take_lead(from, &image),
+            ObjectImage::Connection(images) => self.connect_anew(from, &images).await,
             ObjectImage::Pipe { .. } | ObjectImage::Listeners(_) => Err(Errno::PROTO),
         }
     }

@@ -5,14 +5,18 @@
 //!    ^--------- refused ----'
 //! ```
 //! A call that meets a shut [`Gate`], or waits behind one, has had no effect, and its shim makes it anew. Relays get a [shortcut](super::shortcut).
+//! Connections leave any node that is a [detour](detours) for them.
 //!
 //! Refuses: all that has no [image](images); and everything while a process is here or coming, which may have the descriptions, too.
 //! Invariant: the old home holds a successor as long as anybody holds what that has replaced, or is on his way with it.
 
+mod detours;
+mod ends;
 mod gate;
 mod holder;
 mod images;
 mod named;
+mod switch;
 
 pub(super) use gate::Gate;
 pub(super) use holder::Snapshots;
@@ -48,6 +52,7 @@ impl Node {
                     self.rehome(&group).await;
                 }
                 self.cut_all_short();
+                self.end_detours(true).await;
             }
             let now = Some((self.is_vacant(), self.homes.count(self.id)));
             pause = if now == before { LOOK_AGAIN_MAX.min(pause * 2) } else { LOOK_AGAIN };

@@ -17,7 +17,7 @@ use crate::remote::names::Adopted;
 use crate::remote::unix::try_address;
 use crate::remote::waiting::until_cancelled;
 use crate::slots::Numbered;
-use dunix_ids::Ino;
+use dunix_ids::{Ino, Pid};
 use dunix_keeper::protocol::OpenSpec;
 use dunix_linux::sock_diag::SocketDiag;
 use dunix_linux::stand_in::listen_as_process;
@@ -45,14 +45,9 @@ pub(super) fn image(node: &Arc<Node>, socket: &OwnedFd) -> Option<NamedImage> {
     let own = try_address(getsockname(socket).ok()?)?;
     let (address, file) = match own.abstract_name() {
         Some(name) => (name.to_vec(), None),
-        None => {
-            // To one of 107 bytes rustix adds its zero.
-            let path = own.path_bytes()?.split(|byte| *byte == 0).next()?;
-            (path.to_vec(), Some(file_in_tree(node, socket)?))
-        }
+        None => (path_in(&own)?, Some(file_in_tree(node, socket)?)),
     };
-    let ([host_pid, uid, gid], groups) = socket_options::peer_of(socket.as_fd())?;
-    let id = |id: u32| node.shown_id(id);
+    let (pid, user) = peer_of(node, socket)?;
     Some(NamedImage {
         kind: sockopt::socket_type(socket).ok()?.as_raw(),
         address,
@@ -62,10 +57,23 @@ pub(super) fn image(node: &Arc<Node>, socket: &OwnedFd) -> Option<NamedImage> {
         wants_credentials: sockopt::socket_passcred(socket).ok()?,
         settings: socket_options::settings_of(socket.as_fd()).ok()?,
         number: node.arena.shown_number(stat.st_ino).try_into().ok()?,
-        owner: [id(stat.st_uid), id(stat.st_gid)],
-        pid: node.look(|state| state.table.was_host(host_pid)),
-        user: User { uid: id(uid), gid: id(gid), groups: groups.into_iter().map(id).collect() },
+        owner: [stat.st_uid, stat.st_gid].map(|id| node.shown_id(id)),
+        pid,
+        user,
     })
+}
+
+pub(super) fn path_in(address: &SocketAddrUnix) -> Option<Vec<u8>> {
+    // To one of 107 bytes rustix adds its zero.
+    Some(address.path_bytes()?.split(|byte| *byte == 0).next()?.to_vec())
+}
+
+/// Whom a socket has as its peer, as guests know him.
+pub(super) fn peer_of(node: &Node, socket: &OwnedFd) -> Option<(Option<Pid>, User)> {
+    let ([host_pid, uid, gid], groups) = socket_options::peer_of(socket.as_fd())?;
+    let id = |id: u32| node.shown_id(id);
+    let user = User { uid: id(uid), gid: id(gid), groups: groups.into_iter().map(id).collect() };
+    Some((node.look(|state| state.table.was_host(host_pid)), user))
 }
 
 /// What its keeper is asked for.
@@ -131,13 +139,26 @@ impl Node {
         } else {
             bind(socket, &SocketAddrUnix::new_abstract_name(&image.address)?)?;
         }
-        let (User { uid, gid, groups }, pid) = (self.own_user(&image.user)?, image.pid);
+        listen_as_process(
+            socket.as_fd(),
+            image.backlog,
+            self.become_peer(image.pid, &image.user)?,
+        )?;
+        Ok(file)
+    }
+
+    /// Makes a thread that is to end soon a user. The result is to be told the number of the process that stands for `pid`.
+    pub(super) fn become_peer(
+        &self,
+        pid: Option<Pid>,
+        user: &User,
+    ) -> Result<impl FnOnce(u32) + use<'_>> {
+        let User { uid, gid, groups } = self.own_user(user)?;
         place::become_user((uid, gid), &groups)?;
-        listen_as_process(socket.as_fd(), image.backlog, |host_pid| {
+        Ok(move |host_pid: u32| {
             if let Some(pid) = pid {
                 self.note_stand_in(host_pid, pid);
             }
-        })?;
-        Ok(file)
+        })
     }
 }
