@@ -1,4 +1,4 @@
-//! Pipes, offsets and listeners outlive the machines that they were made on.
+//! Pipes, offsets, listeners and connections outlive the machines that they were made on.
 
 use crate::rig::{DUNIX, Keys, Link};
 use crate::{first_line, up};
@@ -12,6 +12,12 @@ fn what_is_open_leaves_an_empty_node() {
 #[test]
 fn servers_keep_their_names_and_ports() {
     outlives_two_machines("servers", include_str!("servers.py"));
+}
+
+#[test]
+fn connections_leave_an_empty_node() {
+    let script = include_str!("../../../../proof/conformance/tests/programs/detours.py");
+    outlives_two_machines("detours", script);
 }
 
 fn outlives_two_machines(fabric: &str, script: &str) {

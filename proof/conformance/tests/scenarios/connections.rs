@@ -106,11 +106,12 @@ fn move_to(lab: &Lab, pid: &str, node: &str) -> Verdict {
     if moved.status == 0 { Ok(()) } else { Err(format!("dunix move {pid} {node}: {moved}")) }
 }
 
-/// A call for each piece would be slow: what a process has of a connection is a socket of its node.
+/// A call for each piece would be slow: what a process has of a connection is a socket of its node. That is the connection's own if its home
+/// has come there before.
 fn is_relayed(lab: &Lab, pid: &str) -> Verdict {
     let told = lab.dunix(&["explain", pid])?;
     let sockets: Vec<&str> = told.stdout.lines().filter(|line| line.contains("socket:[")).collect();
-    if sockets.iter().any(|line| line.contains("(relayed, home")) {
+    if sockets.iter().any(|line| line.contains("(relayed, home") || line.contains("(local)")) {
         return Ok(());
     }
     Err(format!("a connection of {pid} is not relayed: {sockets:?}, {}", told.stderr))
