@@ -73,6 +73,8 @@ impl Capture {
             }
             FileType::Directory if self.has_locked(number)? => Err(unmovable(LOCKED)),
             FileType::RegularFile => {
+                // Asked first: who shares it may lock it and end at any time, as flock(1) does.
+                let is_alone = self.is_alone_with(number, fd);
                 let info = self.locks_by(number)?;
                 if !fdinfo::has_lock(&info, "POSIX") && self.is_watched_output(fd)? {
                     return self.leave_for_calls(fd, stat, RemoteKind::File);
@@ -82,7 +84,7 @@ impl Capture {
                     ["FLOCK", "OFDLCK"].iter().any(|sort| fdinfo::has_lock(&info, sort));
                 // So does the signal that it has for a lease to come.
                 let has_signal = notices::signal(fd.as_fd()).is_ok_and(|signal| signal.is_some());
-                let is_private = self.is_alone_with(number, fd) && !is_locked && !has_signal;
+                let is_private = is_alone && !is_locked && !has_signal;
                 let kind = self.describe_file(fd, stat, is_private)?;
                 self.take_locks(number, stat, &info, &kind)?;
                 Ok(kind)
