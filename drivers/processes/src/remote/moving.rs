@@ -89,7 +89,11 @@ impl Capture {
                 self.take_locks(number, stat, &info, &kind)?;
                 Ok(kind)
             }
-            FileType::Directory => self.describe_file(fd, stat, !self.is_locked(number)?),
+            FileType::Directory => {
+                let is_private =
+                    !self.shares_folder(number, fd, stat)? && !self.is_locked(number)?;
+                self.describe_file(fd, stat, is_private)
+            }
             // Who mounts a file system chooses the paths and numbers that it shows.
             FileType::Symlink if !self.offer.node.arena.meant(stat.st_ino).is_found(stat) => {
                 Err(unmovable("a symbolic link that is not the tree's"))
@@ -102,6 +106,16 @@ impl Capture {
             FileType::BlockDevice => Err(unmovable("a block device")),
             FileType::Unknown => self.describe_kernel_object(number, fd, stat),
         }
+    }
+
+    /// Whether a directory of the tree is to remain one description with others', which any of them may lock yet. As at an exec that is
+    /// so for what programs inherit. What is being listed has `O_CLOEXEC`: a child that came home with it would set its parent's offset back.
+    fn shares_folder(&mut self, number: i32, fd: &OwnedFd, stat: &Stat) -> Result<bool, Errno> {
+        Ok(self.is_move()
+            && self.offer.to != self.offer.node.id
+            && self.offer.node.arena.meant(stat.st_ino).is_found(stat)
+            && fdinfo::flags(&fdinfo::of(self.host_pid, number)?) & OFlags::CLOEXEC.bits() == 0
+            && !self.is_alone_with(number, fd))
     }
 
     /// Describes a file or directory that is this node's alone.

@@ -1,6 +1,6 @@
 """Descriptors and directories of programs that are spread: of three in turn two start at another node."""
-import ctypes, os, signal, socket, struct, subprocess, sys, threading, time
-from nodes import USER, attempt, become, move
+import ctypes, fcntl, os, signal, socket, struct, subprocess, sys, threading, time
+from nodes import USER, attempt, away, become, move
 
 def start(case, *arguments, **how): return subprocess.Popen([sys.executable, sys.argv[0], case, *map(str, arguments)], **how)
 
@@ -110,6 +110,14 @@ def folder_lock():
     os.mkdir('folder')
     script = 'for i in 1 2 3 4 5 6 7; do (flock 9; flock -n folder true; echo $?) 9<folder; done'
     subprocess.run(['sh', '-c', script])
+
+def late_folder_lock():
+    """flock(2): a lock that is taken after a move lasts while a child has the description."""
+    os.mkdir('folder'), os.set_inheritable(shared := os.open('folder', os.O_RDONLY), True)
+    with away():
+        fcntl.flock(shared, fcntl.LOCK_EX), os.close(shared)
+        print(attempt(fcntl.flock, other := os.open('folder', os.O_RDONLY), fcntl.LOCK_EX | fcntl.LOCK_NB))
+    signal.alarm(20), fcntl.flock(other, fcntl.LOCK_EX)
 
 def broken_pipe():
     """pipe(7): the first write fails if the reader has left before the program began."""

@@ -356,6 +356,9 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("jailed_clients_stay_in_their_sets", |lab| jailed(lab, "watched")),
     Scenario::new("jails_have_no_terminal", |lab| jailed(lab, "terminal")),
     Scenario::new("inherited_folders_are_locked", |lab| inherited(lab, "folder_lock")),
+    Scenario::new("shared_folders_are_locked_after_a_move", |lab| {
+        inherited(lab, "late_folder_lock")
+    }),
     Scenario::new("folders_of_processes_stay_theirs", |lab| inherited(lab, "own_folder")),
     Scenario::new("failed_starts_write_nothing", |lab| inherited(lab, "stray_bytes")),
     Scenario::new("removed_files_keep_their_size", |lab| contested(lab, "removed")),
