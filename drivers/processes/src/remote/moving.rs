@@ -136,8 +136,8 @@ impl Capture {
         if file_system == PROC
             && let Some(path) = own_proc(fd, stat, self.host_pid)?
             && !is_memory_gone(fd, &path)
-            // In doubt, too: what stayed would tell of a process that this host has no more.
-            && (self.is_alone_with(number, fd) || self.is_move() && !self.holders().is_certain)
+            // Also if it is shared, or may be: what stayed would tell of a process that this host has no more.
+            && (self.is_move() && !outlives_process(&path) || self.is_alone_with(number, fd) || self.is_move() && !self.holders().is_certain)
         {
             // `mem` and its kin show the program that ran when they were opened. Opened again, they would show this one.
             if !is_directory && may_show_memory(&path) && self.got_privileges() {
@@ -341,6 +341,11 @@ fn own_proc(fd: &OwnedFd, stat: &Stat, host_pid: u32) -> Result<Option<Vec<u8>>,
     let is_it = |found: Stat| (found.st_dev, found.st_ino) == (stat.st_dev, stat.st_ino);
     let rest = rest.filter(is_ours).filter(|_| rustix::fs::lstat(path.as_slice()).is_ok_and(is_it));
     Ok(rest.map(|rest| [b"/proc/self", rest].concat()))
+}
+
+/// Whether a file of `/proc/self` tells of a namespace, and so can be read when its process has left.
+fn outlives_process(path: &[u8]) -> bool {
+    path.starts_with(b"/proc/self/mount") || path.starts_with(b"/proc/self/net/")
 }
 
 /// Whether a file of `/proc/self` is `mem`, of a program that runs no more: that has an end where any other has nothing mapped.

@@ -119,6 +119,11 @@ def late_folder_lock():
         print(attempt(fcntl.flock, other := os.open('folder', os.O_RDONLY), fcntl.LOCK_EX | fcntl.LOCK_NB))
     signal.alarm(20), fcntl.flock(other, fcntl.LOCK_EX)
 
+def own_files():
+    """proc(5): what a process has open about itself tells of it, also if a child has that, too."""
+    files = [os.open('/proc/self/' + name, os.O_RDONLY) for name in ('statm', 'maps', 'io', 'mounts')]
+    with away(): print([attempt(lambda: len(os.read(file, 9))) for file in files])
+
 def broken_pipe():
     """pipe(7): the first write fails if the reader has left before the program began."""
     read, write = os.pipe()
