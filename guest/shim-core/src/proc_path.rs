@@ -55,6 +55,24 @@ pub fn parse(path: &[u8], own_pid: u32) -> Option<ProcPath<'_>> {
     }
 }
 
+/// Makes one slash of each `//` and `/./` in a path below `/proc`.
+#[must_use]
+pub fn tidy(path: &mut [u8]) -> &[u8] {
+    if !path.starts_with(b"/proc/") {
+        return path;
+    }
+    let mut used = 0;
+    for at in 0..path.len() {
+        path[used] = path[at];
+        used = match path[..=used] {
+            [.., b'/', b'/'] => used,
+            [.., b'/', b'.', b'/'] => used - 1,
+            _ => used + 1,
+        };
+    }
+    &path[..used]
+}
+
 fn is_tasks(rest: &[u8]) -> bool {
     rest.strip_prefix(b"/task").is_some_and(|below| below.is_empty() || below[0] == b'/')
 }

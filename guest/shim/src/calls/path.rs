@@ -118,7 +118,7 @@ const FOLDER_BYTES: usize = 32;
 const ROOT_INODE: u64 = 1;
 
 /// The path, in two parts, of the folder in which the path at `args[at]`, which begins like this, is looked up, if it needs care then:
-/// `/proc`, its `self`, `PID` or `PID/fd`, or `/dev/pts`.
+/// `/proc`, its `self`, `thread-self`, `PID` or `PID/fd`, or `/dev/pts`.
 fn special_folder(
     start: [u8; 6],
     args: [u64; 6],
@@ -141,7 +141,10 @@ fn special_folder(
     }
     let folder = if at == 0 { host::AT_FDCWD } else { host::fd_arg(host::int_arg(args[0])) };
     if proc_path::may_begin_own(start) {
-        return is_folder(folder, c"/proc/self/").then_some([PROC, &b"/self"[..]]);
+        let here = identity(folder, c"")?;
+        let mut own = [c"/proc/self", c"/proc/thread-self"].into_iter();
+        let found = own.find(|own| identity(host::AT_FDCWD, own) == Some(here))?;
+        return Some([found.to_bytes(), &b""[..]]);
     }
     if !proc_path::may_begin_process(start) && !start.starts_with(b"0\0") {
         return None;
@@ -187,8 +190,8 @@ fn handle_special(
         return Some(device::handle(thread, context, number, args, at));
     }
     let mut buffer = [0u8; 64];
-    let path = guest::read_str(GuestAddr(args[at]), &mut buffer).ok()?;
-    handle_named(thread, context, (number, args), path)
+    let len = guest::read_str(GuestAddr(args[at]), &mut buffer).ok()?.len();
+    handle_named(thread, context, (number, args), proc_path::tidy(&mut buffer[..len]))
 }
 
 fn handle_named(

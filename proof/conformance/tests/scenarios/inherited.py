@@ -124,6 +124,14 @@ def own_files():
     files = [os.open('/proc/self/' + name, os.O_RDONLY) for name in ('statm', 'maps', 'io', 'mounts')]
     with away(): print([attempt(lambda: len(os.read(file, 9))) for file in files])
 
+def own_ways():
+    """path_resolution(7): all ways to a file of proc(5) lead to the same text."""
+    move()
+    folder = os.open('/proc/thread-self', os.O_RDONLY)
+    for path in 'stat', '/proc/self//stat', '/proc/./self/././stat', f'/proc/{os.getpid()}//stat':
+        print(int(os.read(os.open(path, os.O_RDONLY, dir_fd=folder), 99).split()[0]) == os.getpid())
+    print(os.readlink('/proc/self//exe') == os.readlink('/proc/self/exe'))
+
 def broken_pipe():
     """pipe(7): the first write fails if the reader has left before the program began."""
     read, write = os.pipe()
