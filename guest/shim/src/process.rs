@@ -8,6 +8,7 @@ use crate::arch::fast;
 use crate::calls::cpu_time::Spent;
 use crate::calls::first_thread::Others;
 use crate::calls::flock::Grants;
+use crate::calls::rewound::Texts;
 use crate::children::Children;
 use crate::host;
 use crate::remote_fds::{High, RemoteFds};
@@ -150,6 +151,8 @@ pub(crate) struct Process {
     pub(crate) private: Descriptors,
     /// Files that this node's descriptions may lock.
     pub(crate) grants: Grants,
+    /// What it has open of its own `stat` and `status`.
+    pub(crate) texts: Texts,
     /// Descriptors of signalfd(2): what is read there names the fabric's codes.
     pub(crate) signalfds: SignalFds,
     /// Files of memory of which other nodes may have pages ([`crate::calls::spread`]).
@@ -187,6 +190,7 @@ impl Process {
             remote: RemoteFds::new(),
             private: Descriptors::new(),
             grants: Grants::new(),
+            texts: Texts::new(),
             signalfds: SignalFds::new(),
             spread: Descriptors::new(),
             watchable: Descriptors::new(),
@@ -269,6 +273,7 @@ impl Process {
         self.remote.copy_from(&parent.remote, room);
         self.private.set_words(&[0; REMOTE_FD_WORDS]);
         self.grants.forget_all();
+        self.texts.forget_all();
         self.signalfds.copy_from(&parent.signalfds);
         self.spread.set_words(&parent.spread.words());
         self.watchable.set_words(&parent.watchable.words());

@@ -131,6 +131,7 @@ pub(super) fn note_given(thread: &Thread, fd: i32, flags: u64) {
 /// What was known of a number's descriptor, if that lives here, is nothing of the next one's.
 pub(crate) fn note_closed(process: &Process, fd: i32) {
     process.grants.forget(fd);
+    process.texts.forget(fd);
     process.private.remove(fd);
     process.signalfds.remove(fd);
     process.spread.remove(fd);
@@ -190,7 +191,7 @@ pub(crate) fn close(process: &Process, fd: i32) {
     close_remote(process, [fd], || host::close(fd));
 }
 
-fn duplicate(process: &Process, number: u64, args: [u64; 6]) -> Result<u64, Errno> {
+pub(super) fn duplicate(process: &Process, number: u64, args: [u64; 6]) -> Result<u64, Errno> {
     let [old, wanted] = [args[0], args[1]].map(host::int_arg);
     let duplicate = || {
         // SAFETY: duplicating does not wait.
@@ -219,6 +220,7 @@ pub(super) fn make_way(process: &Process, fd: u64) -> Result<u64, Errno> {
 
 fn record_duplicate(process: &Process, old: i32, new: i32) {
     forget(process, new);
+    process.texts.forget(old);
     if process.signalfds.has(old) {
         process.signalfds.insert(new);
     }

@@ -57,6 +57,7 @@ mod removed;
 mod rename;
 mod renumbered;
 mod rest;
+pub(crate) mod rewound;
 mod robust;
 mod seccomp;
 mod shared_memory;
@@ -341,6 +342,12 @@ fn with_daemon(thread: &Thread, context: &Context, number: u64, args: [u64; 6]) 
             if thread.process().signalfds.has(host::int_arg(args[0])) =>
         {
             return Some(signalfd::read(context, number, args));
+        }
+        nr::LSEEK
+            if rewound::may_be(thread, args)
+                && let Some(answer) = rewound::try_seek(thread, context.mask, args) =>
+        {
+            return Some(answer);
         }
         nr::READ | nr::READV | nr::WRITE | nr::WRITEV | nr::LSEEK => {
             return remote::takes(thread, number, &args)

@@ -371,7 +371,7 @@ pub(crate) fn has_name(path: GuestAddr) -> bool {
 
 /// Opens a text that holds numbers: of the objects of System V IPC, of the caller; of others too, if the
 /// nodes do not compose theirs.
-fn open_text(thread: &Thread, mask: SigSet, path: &[u8], flags: u64) -> Option<Answer> {
+pub(super) fn open_text(thread: &Thread, mask: SigSet, path: &[u8], flags: u64) -> Option<Answer> {
     if let Some(columns) = proc_path::ipc_list(path) {
         let open = |path: Path| ipc::open_list(path.with_zero(), columns, flags);
         return proc_text::has_room().then(|| Path::join(&[path]).and_then(open).into());
@@ -403,7 +403,13 @@ fn open_text(thread: &Thread, mask: SigSet, path: &[u8], flags: u64) -> Option<A
         [veil::with(thread, mask), ignored, caught].map(|set| set.0)
     });
     let open = |path: Path| proc_text::open((pid, tid), path.with_zero(), rest, flags, signals);
-    Some(place.and_then(open).into())
+    let opened = place.and_then(open);
+    if pid == own
+        && let Ok(fd) = opened
+    {
+        thread.process().texts.note(fd, (pid, tid), rest);
+    }
+    Some(opened.into())
 }
 
 /// Where a file of a process is: in the host's `/proc` if that has it right, else among the files that

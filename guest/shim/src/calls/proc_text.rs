@@ -1,6 +1,6 @@
 //! open(2) of the host's `/proc/<pid>/stat` and `status`: a copy of the host's text with what the fabric knows better.
 //!
-//! The copy is of the moment of opening: who reads it again later through the same descriptor sees the same.
+//! The copy is of the moment of opening, until it is [rewound](super::rewound).
 
 use super::status;
 use crate::doorbell::ring;

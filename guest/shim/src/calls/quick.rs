@@ -4,7 +4,7 @@
 
 use super::{
     Answer, aio, cpu_time, cut, descriptor, entries, epoll, fifo, ids, lease, links, lock, memory,
-    memory_names, nameless, overrun, path, poll, priority, recalled, removed, robust,
+    memory_names, nameless, overrun, path, poll, priority, recalled, removed, rewound, robust,
     shared_memory, socket, spread, stale, status, terminal, timed,
 };
 use crate::arch::fast;
@@ -47,8 +47,8 @@ pub(crate) const fn rule(number: u64) -> Option<Rule> {
             |thread, number, args| transfer(thread, number, args, host::int_arg(args[0]))
         }
         nr::RECVFROM => |thread, _, args| if_near_and(args[3] & MSG_ERRQUEUE == 0, thread, args),
-        nr::LSEEK
-        | nr::ACCEPT
+        nr::LSEEK => |thread, _, args| if_near_and(!rewound::may_be(thread, args), thread, args),
+        nr::ACCEPT
         | nr::ACCEPT4
         | nr::SHUTDOWN
         | nr::FSYNC

@@ -132,6 +132,18 @@ def own_ways():
         print(int(os.read(os.open(path, os.O_RDONLY, dir_fd=folder), 99).split()[0]) == os.getpid())
     print(os.readlink('/proc/self//exe') == os.readlink('/proc/self/exe'))
 
+def rewound():
+    """proc(5): who goes back to the beginning reads how things are now."""
+    files = [os.open(f'/proc/{who}/{what}', os.O_RDONLY) for who in ('self', 'thread-self') for what in ('stat', 'status')]
+    os.set_inheritable(files[0], True)
+    def is_new(name):
+        ctypes.CDLL(None).prctl(15, name, 0, 0, 0)
+        return all(os.lseek(file, 0, os.SEEK_SET) == 0 and name in os.read(file, 99) for file in files)
+    print(all(is_new(b'turn %d' % turn) for turn in range(100))), move()
+    print(is_new(b'moved'), is_new(b'again'), list(map(os.get_inheritable, files)))
+    os.dup2(os.open(sys.argv[0], os.O_RDONLY), files[0])
+    print(os.lseek(files[0], 0, os.SEEK_SET), os.read(files[0], 9))
+
 def broken_pipe():
     """pipe(7): the first write fails if the reader has left before the program began."""
     read, write = os.pipe()

@@ -361,6 +361,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     }),
     Scenario::new("own_files_of_proc_follow_a_parent", |lab| inherited(lab, "own_files")),
     Scenario::new("own_texts_are_found_by_other_ways", |lab| inherited(lab, "own_ways")),
+    Scenario::new("own_texts_are_new_when_rewound", |lab| inherited(lab, "rewound")),
     Scenario::new("folders_of_processes_stay_theirs", |lab| inherited(lab, "own_folder")),
     Scenario::new("failed_starts_write_nothing", |lab| inherited(lab, "stray_bytes")),
     Scenario::new("removed_files_keep_their_size", |lab| contested(lab, "removed")),
