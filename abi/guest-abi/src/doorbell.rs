@@ -426,7 +426,7 @@ pub const EXEC_PLACE_POLICY: u32 = 1 << 4;
 pub const EXEC_KEEPS_PROGRAM: u32 = 1 << 2;
 /// In [`ExecRequest::flags`]: the program runs under system-call filters of its own, which no other node has.
 pub const EXEC_FILTERED: u32 = 1 << 5;
-/// In [`ExecRequest::flags`]: it lacks what only another node needs to know: [`EXEC_FILTERED`], `securebits`, `settings` and `timers`. If the
+/// In [`ExecRequest::flags`]: it lacks what only another node needs to know: [`EXEC_FILTERED`], `securebits`, `settings`, `memory_policy` and `timers`. If the
 /// image is to go to one the answer is `-EREMOTE`, and the caller asks again with all of it.
 pub const EXEC_BRIEF: u32 = 1 << 6;
 /// Greatest bytes of a path, terminating zero included (`PATH_MAX`).
@@ -544,6 +544,8 @@ pub struct ExecRequest {
     pub shim_fd: i32,
     /// What the calling thread has set by prctl(2).
     pub settings: crate::settings::Settings,
+    /// Where its pages are to come from.
+    pub memory_policy: crate::settings::MemoryPolicy,
     /// Its interval timers, which an exec keeps (getitimer(2)): `struct itimerval` by `ITIMER_*` number.
     pub timers: [[u64; 4]; 3],
     /// Those that the next image inherits.

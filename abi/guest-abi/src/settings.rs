@@ -6,6 +6,9 @@ pub const SETTINGS: usize = 7;
 /// What the kernel answered for each: its value, or a negative errno where it does not know the setting.
 pub type Settings = [i64; SETTINGS];
 
+/// What get_mempolicy(2) tells of a thread: `MPOL_*` with its flags, then the mask of NUMA nodes. All 0 if it has none.
+pub type MemoryPolicy = [u64; 1 + crate::moving::NUMA_MASK_WORDS];
+
 /// The first three arguments of a prctl(2); the others are 0.
 pub type Arguments = [u64; 3];
 

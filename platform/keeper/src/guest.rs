@@ -239,6 +239,9 @@ fn set_treatment(wanted: &Treatment) {
     if wanted.personality != 0 {
         let _ = treatment::set_personality(wanted.personality);
     }
+    if let [mode @ 1..=u64::MAX, nodes @ ..] = wanted.memory_policy.as_slice() {
+        let _ = treatment::set_memory_policy(*mode, nodes);
+    }
     treatment::set_settings(&wanted.settings);
 }
 

@@ -8,7 +8,7 @@ use dunix_guest_abi::doorbell::{
     SIGNALFDS_MAX, SigInfo, StartInfo, WaitResult,
 };
 use dunix_guest_abi::moving::{ParkRecord, ScriptCall, ScriptHeader};
-use dunix_guest_abi::settings::SETTINGS;
+use dunix_guest_abi::settings::{MemoryPolicy, SETTINGS};
 
 const _: () = {
     assert!(
@@ -18,7 +18,9 @@ const _: () = {
     assert!(size_of::<ChildInfo>() == 2 * 4);
     assert!(
         size_of::<ExecRequest>()
-            == (4 + SIGNALFDS_MAX) * 4 + 8 * (5 + REMOTE_FD_WORDS + SETTINGS + 3 * 4)
+            == (4 + SIGNALFDS_MAX) * 4
+                + 8 * (5 + REMOTE_FD_WORDS + SETTINGS + 3 * 4)
+                + size_of::<MemoryPolicy>()
     );
     assert!(size_of::<WaitResult>() == 6 * 4 + 18 * 8);
     assert!(size_of::<SigInfo>() == 4 * 4 + 8);

@@ -74,6 +74,13 @@ pub fn set_settings(settings: &[i64]) {
     });
 }
 
+/// Sets where its pages come from, without the NUMA nodes that this machine lacks (set_mempolicy(2)).
+pub fn set_memory_policy(mode: u64, nodes: &[u64]) -> Result<()> {
+    let bits = nodes.len() * 64 + 1;
+    // SAFETY: the kernel reads one bit less than it is told.
+    check(unsafe { libc::syscall(libc::SYS_set_mempolicy, mode, nodes.as_ptr(), bits) }).map(drop)
+}
+
 /// Sets its personality, which the programs that it executes keep.
 pub fn set_personality(personality: u32) -> Result<()> {
     // SAFETY: takes a number only.

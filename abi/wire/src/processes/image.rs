@@ -93,6 +93,8 @@ pub struct Treatment {
     pub core_filter: Option<u32>,
     /// What it has set by prctl(2), in the shim's order; empty: it has what its node gives.
     pub settings: Vec<i64>,
+    /// The mode of set_mempolicy(2), then its mask; empty or 0: it has what its node gives.
+    pub memory_policy: Vec<u64>,
 }
 
 /// One open descriptor.

@@ -432,6 +432,7 @@ pub(crate) fn treatment_of(host_pid: u32) -> Treatment {
         oom_score: number_in(host_pid, "oom_score_adj"),
         core_filter: core_filter_of(host_pid),
         settings: Vec::new(),
+        memory_policy: Vec::new(),
     }
 }
 

@@ -326,7 +326,11 @@ fn image_of(
         bounding: status.bounding,
         no_new_privs: status.no_new_privs,
         rlimits: rlimits.to_vec(),
-        treatment: Treatment { settings: request.settings.into(), ..treatment_of(host_tid) },
+        treatment: Treatment {
+            settings: request.settings.into(),
+            memory_policy: request.memory_policy.into(),
+            ..treatment_of(host_tid)
+        },
         signals_ignored: request.signals_ignored,
         signals_blocked: request.signals_blocked,
         signals_pending: status.signals_pending,

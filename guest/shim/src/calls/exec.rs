@@ -5,6 +5,7 @@
 //! is the first of [`SOLO_ARGUMENTS`](crate::boot::SOLO_ARGUMENTS).
 
 use super::path::{self, Path};
+use super::policy::Policy;
 use super::{Answer, lease, prompt, remote};
 use crate::arch::frame::Context;
 use crate::arch::gadget::{self, Request};
@@ -370,6 +371,7 @@ fn with_ticket(
         securebits: 0,
         shim_fd: own.unwrap_or(-1),
         settings: [0; settings::SETTINGS],
+        memory_policy: [0; _],
         timers: [[0; 4]; 3],
         signalfds: list_signalfds(
             thread.process().signalfds.all().filter(|fd| stays_open(host::fd_arg(*fd))),
@@ -409,6 +411,9 @@ fn complete(request: &mut ExecRequest) {
     }
     request.securebits = securebits();
     request.settings = settings::ask(host::setting);
+    if let Some(policy) = Policy::own() {
+        request.memory_policy = policy.words();
+    }
     request.timers = [0, 1, 2].map(timer);
 }
 

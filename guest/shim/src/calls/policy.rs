@@ -1,10 +1,11 @@
-//! Memory policies (set_mempolicy(2), mbind(2)): a thread takes its own along when it moves; for those of ranges the daemon asks,
+//! Memory policies (set_mempolicy(2), mbind(2)): a thread takes its own along when it moves or executes; for those of ranges the daemon asks,
 //! if there may be any.
 
 use super::Answer;
 use crate::host;
 use core::sync::atomic::{AtomicBool, Ordering};
 use dunix_guest_abi::moving::{NUMA_MASK_BITS, NUMA_MASK_WORDS};
+use dunix_guest_abi::settings::MemoryPolicy;
 use dunix_shim_core::nr;
 
 const MPOL_DEFAULT: u32 = 0;
@@ -38,6 +39,13 @@ impl Policy {
         // SAFETY: writes the mode and the mask only.
         unsafe { host::call(nr::GET_MEMPOLICY, args) }.ok()?;
         (own.mode != MPOL_DEFAULT).then_some(own)
+    }
+
+    /// As another node is told it.
+    pub(super) fn words(&self) -> MemoryPolicy {
+        let mut words: MemoryPolicy = [u64::from(self.mode); _];
+        words[1..].copy_from_slice(&self.nodes);
+        words
     }
 
     /// Makes it the caller's, without the NUMA nodes that this machine lacks; it ends if none is left.

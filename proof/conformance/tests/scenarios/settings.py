@@ -5,6 +5,7 @@ LIBC = ctypes.CDLL(None, use_errno=True)
 LIBC.syscall.restype = ctypes.c_long
 WRITE, STAT, MMAP, MSYNC, MADVISE, MLOCKALL, MUNLOCKALL, PRCTL = 1, 4, 9, 26, 28, 151, 152, 157
 TIMER_CREATE, TIMER_SETTIME, PKEY_MPROTECT, PKEY_ALLOC, PKEY_FREE = 222, 223, 329, 330, 331
+SET_MEMPOLICY, GET_MEMPOLICY, INTERLEAVE = 238, 239, 3
 PAGE, REAL_TIME, SAMPLED_CLOCK = 4096, 40, -8
 
 def call(number, *arguments):
@@ -29,6 +30,10 @@ def give_keys():
 def look_at_keys():
     pages = range(MEMORY, MEMORY + 4 * PAGE, PAGE)
     return [(is_read(page), call(STAT, b'.', page)) for page in pages], call(PKEY_ALLOC), call(PKEY_ALLOC)
+
+def memory_policy():
+    mode, nodes = ctypes.c_int(), (ctypes.c_ulong * 16)()
+    return call(GET_MEMPOLICY, ctypes.byref(mode), nodes, 1025), mode.value, nodes[0]
 
 def queue():
     signal.pthread_sigmask(signal.SIG_BLOCK, [REAL_TIME])
@@ -143,6 +148,7 @@ KEPT_BY_EXEC = {
     'indirect branches': prctl((53, 1, 4), (52, 1)),
     'write and execute': prctl((65, 1), (66,)),
     'merging': prctl((67, 1), (68,)),
+    'memory policy': (lambda: call(SET_MEMPOLICY, INTERLEAVE, struct.pack('Q', 1), 65), memory_policy),
     'alarm': timer(signal.ITIMER_REAL),
     'expired': (expire, lambda: [signal.sigtimedwait([signal.SIGALRM], 5) is not None for _ in range(3)]),
     'profiling': timer(signal.ITIMER_PROF),
