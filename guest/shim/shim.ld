@@ -26,7 +26,7 @@ SECTIONS
     /* From an exec to the program's own code. */
     *(.text.*dunix_shim4boot* .text.*dunix_shim4load* .text.*dunix_shim5stack* .text.*core3elf* .text.*core4vdso* .text.*core7rewrite*)
     *(.text.*dunix_shim6filter* .text.*10remote_fds* .text.*14note_directory* .text.*5calls6spread* .text.*8Iterator4find*)
-    *(.text.*5calls10descriptor* .text.*5calls6status* .text.*5calls3ids* .text.*5calls10renumbered* .text.*10is_at_home* .text.*9add_usage* .text.*9may_be_it*)
+    *(.text.*5calls10descriptor* .text.*7rewound5Texts* .text.*5calls6status* .text.*5calls3ids* .text.*5calls10renumbered* .text.*10is_at_home* .text.*9add_usage* .text.*9may_be_it*)
     *(.text.*5calls4path10try_handle* .text.*5calls4path8is_plain* .text.*5calls4path13path_argument* .text.*14special_folder* .text.*17may_begin_process*)
     /* What most programs come to. */
     *(.text.*or_else* .text.*dunix_shim7restart* .text.*5calls4wait* .text.*5calls6clone3*)
