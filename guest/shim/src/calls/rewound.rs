@@ -7,7 +7,7 @@ use super::{Answer, descriptor, path};
 use crate::arch::fast;
 use crate::host;
 use crate::thread::Thread;
-use core::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use core::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use dunix_shim_core::fcntl::{F_GETFD, SEEK_CUR, SEEK_SET};
 use dunix_shim_core::nr;
 use dunix_shim_core::signal::SigSet;
@@ -17,6 +17,9 @@ const TEXTS_MAX: usize = 8;
 const FD_BITS: u64 = 0xffff;
 const IS_STATUS: u64 = 1 << 16;
 const OF_THREAD: u64 = 1 << 17;
+
+/// A text is or was known. Until then close(2) and close_range(2) look for none.
+static HAS_ANY: AtomicBool = AtomicBool::new(false);
 
 /// For each its descriptor and kind, and in the upper half whom it tells of; or 0.
 pub(crate) struct Texts([AtomicU64; TEXTS_MAX]);
@@ -37,7 +40,9 @@ impl Texts {
 
     fn put(&self, text: u64) {
         if self.0.iter().any(|place| place.compare_exchange(0, text, Relaxed, Relaxed).is_ok()) {
-            fast::note_special(host::int_arg(text & FD_BITS));
+            HAS_ANY.store(true, Relaxed);
+            // A special descriptor would slow down poll(2), and all who get its number later.
+            fast::look_at_seeks();
         }
     }
 
@@ -46,6 +51,9 @@ impl Texts {
     }
 
     pub(super) fn forget(&self, fd: i32) {
+        if !HAS_ANY.load(Relaxed) {
+            return;
+        }
         for place in self.0.iter().filter(|place| is_of(place.load(Relaxed), fd)) {
             place.store(0, Relaxed);
         }

@@ -328,6 +328,13 @@ pub(crate) fn set_classes(classes: &[u8; CLASSES]) {
     }
 }
 
+/// From now on each lseek(2) is looked at. One that traps goes on to.
+pub(crate) fn look_at_seeks() {
+    let class = &dunix_fast_classes[crate::host::to_usize(dunix_shim_core::nr::LSEEK)];
+    let _ =
+        class.compare_exchange(CLASS_TRANSFER, CLASS_QUICK, Ordering::Relaxed, Ordering::Relaxed);
+}
+
 /// From now on calls on the descriptor are looked at.
 pub(crate) fn note_special(fd: i32) {
     HAS_SPECIAL.store(1, Ordering::Relaxed);
