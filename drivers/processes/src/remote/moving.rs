@@ -111,10 +111,11 @@ impl Capture {
     /// Whether a directory of the tree is to remain one description with others', which any of them may lock yet. As at an exec that is
     /// so for what programs inherit. What is being listed has `O_CLOEXEC`: a child that came home with it would set its parent's offset back.
     fn shares_folder(&mut self, number: i32, fd: &OwnedFd, stat: &Stat) -> Result<bool, Errno> {
+        let unshared = (OFlags::CLOEXEC | OFlags::PATH).bits();
         Ok(self.is_move()
             && self.offer.to != self.offer.node.id
             && self.offer.node.arena.meant(stat.st_ino).is_found(stat)
-            && fdinfo::flags(&fdinfo::of(self.host_pid, number)?) & OFlags::CLOEXEC.bits() == 0
+            && fdinfo::flags(&fdinfo::of(self.host_pid, number)?) & unshared == 0
             && !self.is_alone_with(number, fd))
     }
 
@@ -136,8 +137,7 @@ impl Capture {
         if file_system == PROC
             && let Some(path) = own_proc(fd, stat, self.host_pid)?
             && !is_memory_gone(fd, &path)
-            // Also if it is shared, or may be: what stayed would tell of a process that this host has no more.
-            && (self.is_move() && !outlives_process(&path) || self.is_alone_with(number, fd) || self.is_move() && !self.holders().is_certain)
+            && self.follows(number, fd, &path)
         {
             // `mem` and its kin show the program that ran when they were opened. Opened again, they would show this one.
             if !is_directory && may_show_memory(&path) && self.got_privileges() {
@@ -170,6 +170,14 @@ impl Capture {
         }
         let what = if is_directory { RemoteKind::Directory } else { RemoteKind::File };
         self.leave_for_calls(fd, stat, what)
+    }
+
+    /// Whether a file of `/proc/self` is opened again. At a move also if it is shared, or may be: what stayed would tell of a process that
+    /// this host has no more.
+    fn follows(&mut self, number: i32, fd: &OwnedFd, path: &[u8]) -> bool {
+        self.is_move() && !outlives_process(path)
+            || self.is_alone_with(number, fd)
+            || self.is_move() && !self.holders().is_certain
     }
 
     fn got_privileges(&self) -> bool {
