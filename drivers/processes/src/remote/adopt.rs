@@ -148,6 +148,8 @@ fn check(image: &ExecImage) -> Result<(), Errno> {
     let paths = [&image.exe_path, &image.exec_fn, &image.cwd, &image.root];
     let sound = bytes <= ARGUMENT_BYTES_MAX
         && image.groups.len() <= GROUPS_MAX
+        && size_of_val(image.treatment.memory_policy.as_slice())
+            <= size_of::<dunix_guest_abi::settings::MemoryPolicy>()
         && image.treatment.processors.len() <= PROCESSORS_BYTES_MAX
         && image.rlimits.len() <= dunix_linux::identity::LIMITS
         && paths.iter().all(|path| path.len() < dunix_guest_abi::doorbell::PATH_BYTES)
