@@ -178,8 +178,8 @@ pub enum DescriptorKind {
     OwnConnection { connection: u32 },
     /// A [`FileImage`](super::resident::FileImage) that is opened once for all who share it.
     OwnFile { file: u32 },
-    /// epoll(7) set that nobody else has; filled once all other descriptors are there.
-    Epoll { flags: u32, members: Vec<EpollMember> },
+    /// epoll(7) set; filled once all other descriptors are there. Those who share one name the same `description`, and one of them has its members.
+    Epoll { flags: u32, members: Vec<EpollMember>, description: Option<u32> },
 }
 
 /// How a timer of timerfd_create(2) stands. Times are nanoseconds; an instant is one of the timer's own

@@ -1,10 +1,10 @@
-//! Who moves at the same instant as a process: those that share memory with it, and all that descends from it if a whole tree is asked for.
+//! Who moves at the same instant as a process: those that share memory or an epoll set with it, and all that descends from it if a whole tree is asked for.
 
 use super::Frozen;
 use super::sharers::Mapped;
 use crate::node::{Node, State};
 use dunix_ids::{Company, Pid};
-use dunix_wire::processes::Refusal;
+use dunix_wire::processes::{MoveWish, Refusal};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -17,15 +17,16 @@ impl Node {
     pub(super) async fn companions_of(
         self: &Arc<Node>,
         pids: &[Pid],
-        company: Company,
+        wish: MoveWish,
         known: Mapped,
     ) -> Result<Vec<Pid>, Refusal> {
-        let descendants = match company {
+        let descendants = match wish.company {
             Company::Family => self.look(|state| state.descendants_of(pids)),
             Company::Sharers | Company::Few => Vec::new(),
         };
         let all = [pids, &descendants].concat();
-        let sharers = self.sharers_of(&all, known).await?;
+        // What the fabric moves by itself it has weighed without those of its sets.
+        let sharers = self.linked_to(&all, known, !wish.if_welcome).await?;
         Ok([descendants, sharers].concat())
     }
 }

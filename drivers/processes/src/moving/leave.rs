@@ -126,7 +126,7 @@ impl Leaving {
             self.freeze_some(&new, frozen).await?;
             let known: Vec<Pid> = [self.pid].into_iter().chain(self.companions.clone()).collect();
             let mapped = frozen.iter().map(|one| (one.host_pid(), one.areas().clone())).collect();
-            new = self.node.companions_of(&known, self.wish.company, mapped).await?;
+            new = self.node.companions_of(&known, self.wish, mapped).await?;
             match new.first() {
                 None => {
                     // Somebody may have opened them before.

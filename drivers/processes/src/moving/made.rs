@@ -334,7 +334,7 @@ impl Made {
     }
 
     /// A descriptor of the description with a number, which is made for the first who asks.
-    fn described_as(
+    pub(crate) fn described_as(
         &self,
         number: u32,
         make: impl FnOnce() -> Result<OwnedFd, Errno>,

@@ -77,6 +77,8 @@ pub(crate) struct Objects {
     pub(super) files: Files,
     /// What their move was asked for with; none for an image.
     pub(crate) wish: Option<MoveWish>,
+    /// The host's numbers of the processes; none of a child that leaves alone.
+    pub(crate) host_pids: BTreeSet<u32>,
     /// Who has what the processes have open, if that is known.
     pub(crate) holders: Option<Arc<Holders>>,
     /// Open file descriptions of all that have been described, in their [order](kcmp::order): a descriptor of ours, and a number.
@@ -491,7 +493,7 @@ impl Objects {
     }
 
     /// The number of an open file description, the same for all who share it.
-    fn description_of(&self, fd: &OwnedFd) -> Result<u32, Unmovable> {
+    pub(crate) fn description_of(&self, fd: &OwnedFd) -> Result<u32, Unmovable> {
         let mut descriptions = lock(&self.descriptions);
         match kcmp::search(&descriptions, |(known, _)| known.as_fd(), fd.as_fd()) {
             Ok(at) => Ok(descriptions[at].1),
@@ -535,7 +537,7 @@ async fn look_at_opened(
         let connections = Connections::of(&ours, &host_pids, &opened, &departing);
         let files = Files::of(&ours, &host_pids, &opened);
         let holders = Some(opened.holders).filter(|holders| holders.is_certain);
-        Objects { pipes, pairs, connections, files, holders, ..Objects::default() }
+        Objects { pipes, pairs, connections, files, host_pids, holders, ..Objects::default() }
     });
     // Without an answer all stays at its home.
     looked.await.unwrap_or_default()

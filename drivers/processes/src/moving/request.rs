@@ -168,7 +168,7 @@ impl Node {
         let deadline = Instant::now() + ARRIVAL_WAIT;
         loop {
             let arrived = self.arrived.notified();
-            let companions = self.companions_of(&[pid], wish.company, BTreeMap::new()).await?;
+            let companions = self.companions_of(&[pid], wish, BTreeMap::new()).await?;
             let refusal = match self.start_move(pid, &companions, to) {
                 Ok(started) => return Ok((started, companions)),
                 Err(refusal) => refusal,

@@ -8,6 +8,7 @@ use super::pages::is_shims;
 use super::script::host;
 use super::smaps::{ANONYMOUS_HUGE, Area, device_name};
 use crate::node::{Node, State};
+use crate::remote::sharers_of_sets;
 use dunix_ids::Pid;
 use dunix_linux::Errno;
 use dunix_linux::shortage::{numbers_in, or_nothing};
@@ -167,10 +168,21 @@ impl Node {
         pids: &[Pid],
         known: Mapped,
     ) -> Result<Vec<Pid>, Refusal> {
+        self.linked_to(pids, known, false).await
+    }
+
+    /// The same; `by_sets`: with those who share an epoll set with any of them.
+    pub(super) async fn linked_to(
+        self: &Arc<Node>,
+        pids: &[Pid],
+        known: Mapped,
+        by_sets: bool,
+    ) -> Result<Vec<Pid>, Refusal> {
         let known = Arc::new(known);
         for _ in 0..LOOKS_MAX {
             let (node, pids, known) = (self.clone(), pids.to_vec(), known.clone());
-            let looked = self.runtime.spawn_blocking(move || node.look_for_sharers(&pids, &known));
+            let looked =
+                self.runtime.spawn_blocking(move || node.look_for_sharers(&pids, &known, by_sets));
             if let Some(sharers) = looked.await.map_err(|_| Refusal::ShuttingDown)?? {
                 return Ok(sharers);
             }
@@ -187,13 +199,24 @@ impl Node {
     }
 
     /// None if one of them is only being made.
-    fn look_for_sharers(&self, pids: &[Pid], known: &Mapped) -> Result<Option<Vec<Pid>>, Refusal> {
-        let hosts = self.look(|state| pids.iter().filter_map(|pid| state.host_pid(*pid)).collect());
+    fn look_for_sharers(
+        &self,
+        pids: &[Pid],
+        known: &Mapped,
+        by_sets: bool,
+    ) -> Result<Option<Vec<Pid>>, Refusal> {
+        let hosts: BTreeSet<u32> =
+            self.look(|state| pids.iter().filter_map(|pid| state.host_pid(*pid)).collect());
         // This daemon, and what arrives here or gives its pages away: what they have mapped says nothing.
         let mut strangers = self.halls.strangers();
         strangers.insert(std::process::id());
-        let found = look(&hosts, &strangers, known, &self.shared.keys())
+        let mut found = look(&hosts, &strangers, known, &self.shared.keys())
             .map_err(|errno| host(errno, "looking who shares its memory"))?;
+        if by_sets {
+            let sharers = sharers_of_sets(&(&hosts | &found), &strangers);
+            found
+                .extend(sharers.map_err(|errno| host(errno, "looking who shares its epoll sets"))?);
+        }
         let is_made = |state: &State, pid: &Pid| {
             state.locals.get(pid).is_some_and(|local| !local.is_starting())
         };

@@ -14,7 +14,7 @@ use crate::node::{Node, lock};
 use dunix_linux::idlers::Idlers;
 use dunix_linux::shortage::numbers_in;
 use dunix_linux::{Errno, kcmp};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::BorrowedFd;
 use std::sync::Mutex;
 use std::time::Duration;
@@ -199,13 +199,14 @@ impl Holders {
         node.homes.has_let_go(file, self.since)
     }
 
-    /// Whether nobody but the process itself has the description of its descriptor `number`. None if somebody has let go of the file
+    /// Whether nobody but the process itself and its `company` has the description of its descriptor `number`. None if somebody has let go of the file
     /// meanwhile: he may have left it to a child.
     pub(super) fn is_alone(
         &self,
         node: &Node,
         own: (u32, i32),
         fd: BorrowedFd<'_>,
+        company: &BTreeSet<u32>,
     ) -> Option<bool> {
         if node.homes.had_description(fd, self.since) {
             return Some(false);
@@ -216,7 +217,7 @@ impl Holders {
         let link = link_of(own);
         let Some(holders) = self.of_link(&link) else { return Some(false) };
         let mut is_alone = Some(true);
-        for &other in holders.iter().filter(|(pid, _)| *pid != own.0) {
+        for &other in holders.iter().filter(|(pid, _)| *pid != own.0 && !company.contains(pid)) {
             match kcmp::same_description_of(own, other) {
                 Ok(true) => return Some(false),
                 Ok(false) if node.halls.has(other.0) || link_of(other) == link => {}

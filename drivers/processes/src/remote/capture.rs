@@ -32,6 +32,7 @@ use rustix::net::sockopt::{
 };
 use rustix::net::{AddressFamily, SocketAddrAny, SocketType, getpeername, getsockname};
 use rustix::pipe::fcntl_getpipe_size;
+use std::collections::BTreeSet;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
 use std::time::Duration;
@@ -346,12 +347,21 @@ impl Capture {
 
     /// Whether nobody else has the description of the process's descriptor `number`.
     pub(super) fn is_alone_with(&mut self, number: i32, fd: &OwnedFd) -> bool {
-        if self.reason == Reason::Message || self.parent_has(number) {
-            return false;
-        }
+        !self.is_message()
+            && !self.parent_has(number)
+            && self.is_only_with(number, fd, &BTreeSet::new())
+    }
+
+    /// The same but for some `company`, by their host numbers.
+    pub(super) fn is_only_with(
+        &mut self,
+        number: i32,
+        fd: &OwnedFd,
+        company: &BTreeSet<u32>,
+    ) -> bool {
         let (node, own) = (self.offer.node.clone(), (self.host_pid, number));
         for _ in 0..LOOKS_MAX {
-            match self.holders().is_alone(&node, own, fd.as_fd()) {
+            match self.holders().is_alone(&node, own, fd.as_fd(), company) {
                 Some(is_alone) => return is_alone,
                 None => self.holders = None,
             }

@@ -68,6 +68,7 @@ mod remains;
 mod renamed;
 mod restore;
 mod senders;
+mod sets;
 mod shortcut;
 mod signalling;
 mod sockets;
@@ -111,6 +112,7 @@ pub(crate) use relay::{Fixed, Relay, StandsFor};
 pub(crate) use relayed::HaltedRelays;
 pub(crate) use remains::{CameBy, Remainder, Remains};
 pub(crate) use senders::Senders;
+pub(crate) use sets::sharers_of_sets;
 pub(crate) use terminals::Numbers as TerminalNumbers;
 pub(crate) use watch::{is_write_shut, ready_now, tell_readiness};
 pub(crate) use {

@@ -256,7 +256,7 @@ impl Capture {
             b"anon_inode:[eventpoll]" if is_alone => {
                 self.describe_epoll(number, stat, flags, &info)
             }
-            b"anon_inode:[eventpoll]" => Err(unmovable("an epoll set that other processes share")),
+            b"anon_inode:[eventpoll]" => self.describe_shared_set(number, fd, flags, &info),
             b"anon_inode:[eventfd]" if is_alone => event(flags, &info)
                 .map_or_else(|| self.leave_for_calls(fd, stat, RemoteKind::Queue), Ok),
             b"anon_inode:[timerfd]" if is_alone => match timer::look(self.host_pid, number, fd)? {
@@ -291,7 +291,7 @@ impl Capture {
             }
             members.push(member);
         }
-        Ok(DescriptorKind::Epoll { flags, members })
+        Ok(DescriptorKind::Epoll { flags, members, description: None })
     }
 }
 

@@ -272,8 +272,13 @@ impl Rebuilt {
                 let fd = here.objects.ok_or(Errno::PROTO)?.file(*file)?;
                 Ok((self.hand_over(fd), None))
             }
-            DescriptorKind::Epoll { flags, .. } => {
-                Ok((self.hand_over(restore::epoll(*flags)?), None))
+            DescriptorKind::Epoll { flags, description, .. } => {
+                let make = || restore::epoll(*flags);
+                let set = match *description {
+                    Some(number) => here.objects.ok_or(Errno::PROTO)?.described_as(number, make)?,
+                    None => make()?,
+                };
+                Ok((self.hand_over(set), None))
             }
         }
     }

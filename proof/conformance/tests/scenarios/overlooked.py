@@ -275,6 +275,20 @@ def mistaken():
     os.close(first), move()
 
 
+def inherited_set():
+    """epoll(7): parent and child have one set after either has moved, also if one of them lacks a member."""
+    watching, (told, tell), pipes = select.epoll(), os.pipe(), [os.pipe() for _ in range(3)]
+    def ready():
+        return sorted(fd - told for fd, _ in watching.poll(10))
+    for out, into in pipes:
+        os.write(into, b"!"), watching.register(out, select.EPOLLIN)
+    if (child := os.fork()) == 0:
+        os.close(tell), os.read(told, 1), watching.unregister(pipes[1][0]), watching.unregister(pipes[0][0]), os._exit(0)
+    move(child), print(ready())
+    os.close(pipes[0][0]), move(), print(ready())
+    os.close(tell), print(os.wait()[1], ready())
+
+
 def held():
     """fcntl(2): a lock of a memfd excludes others, also after its holder was asked to move."""
     fcntl.lockf(memory := os.memfd_create("m"), fcntl.LOCK_EX)

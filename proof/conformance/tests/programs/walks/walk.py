@@ -102,7 +102,7 @@ class Walk:
         if node == "on":
             node = f"n{int(here[1:]) % 3 + 1}"
         move = subprocess.run([self.dunix, "move", *how, str(self.pids[number]), node], capture_output=True, text=True)
-        # A thread that got no processor in time (`not-parked`) says nothing of whether the walk can move. Sharers of an epoll set have to stay.
+        # A thread that got no processor in time (`not-parked`) says nothing of whether the walk can move. Sharers of an epoll set may have to stay.
         if node != here and not any(why in move.stderr for why in ("is busy", "an epoll set that other processes share")):
             self.moves.append(move)
         # It may stay for what it has, not for a call that has failed.
