@@ -330,7 +330,7 @@ impl Mount {
         held.opens.count(ino) == 0 && held.attr(ino).is_some()
     }
 
-    fn held(&self) -> MutexGuard<'_, Held> {
+    pub(crate) fn held(&self) -> MutexGuard<'_, Held> {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -408,7 +408,7 @@ impl Volume for Mount {
         self.held().note_evicted(ino, answers);
     }
 
-    fn ask(&self, request: FileRequest, payload: &[u8], reply: Reply) {
+    fn ask(&self, request: FileRequest, payload: &[u8], mut reply: Reply) {
         let Some(mount) = self.files.mounted() else {
             return reply.send(Err(Errno::EIO), &[]);
         };
@@ -420,7 +420,7 @@ impl Volume for Mount {
         }
         let bytes_before = match request {
             FileRequest::Getattr { ino } | FileRequest::Setattr { ino, .. } => {
-                self.held().sizes.bytes_max(ino)
+                self.held().sizes.note_question(ino, reply.is_binding())
             }
             _ => 0,
         };
@@ -436,6 +436,9 @@ impl Volume for Mount {
                 if reply.is_binding() {
                     // A recall that has begun before may have told an end by now.
                     self.held().sizes.note_binding(ino, attr.size, true);
+                }
+                if self.held().sizes.may_be_undone(ino, attr.size, Instant::now()) {
+                    reply.keep_no_attr();
                 }
                 let lease = Lease { attr: true, entry: false };
                 return reply.send(Ok(FileReply::Attr(attr, lease)), &[]);
@@ -544,7 +547,7 @@ impl Volume for Mount {
         {
             return Some(Instead::Answer(Err(leased::NOT_OPENED)));
         }
-        self.reporter.answer(thread, request)
+        self.reporter.answer(thread, request, self)
     }
 
     fn take_porch_file(&self, thread: u32) -> Option<Ino> {

@@ -7,15 +7,23 @@
 //!  News: "f" was made in "d" ─► thread: mknod d/f ─► kernel: is there an f? ─► told: no
 //!                                                     kernel: make it       ─► told of the real one ─► IN_CREATE
 //! ```
-//! Nothing that this thread is told is kept by the kernel. It has no descriptors of this process, so that these are closed, and the
+//! The kernel keeps no name that this thread is told. But it takes sizes, and drops what mappings have stored beyond them: so a file that is made is a
+//! stand-in, an open one that is removed is described as it is now, and recalls of a mapped one wait while its dates are set.
+//!
+//! The thread has no descriptors of this process, so that these are closed, and the
 //! kernel answers it, when the process is killed; what needs some is done by another thread, which hands it the news one by one.
 
-use crate::{Files, mount::Mount, watches::SWEEP_AFTER};
+use crate::{
+    Files,
+    held::{Held, Noted},
+    mount::Mount,
+    watches::SWEEP_AFTER,
+};
 use dunix_fuse::Instead;
 use dunix_ids::Ino;
 use dunix_linux::shortage::{numbers_in, or_nothing};
 use dunix_wire::files::{
-    Errno, FileNotice, FileReply, FileRequest, Happening, Kind, Lease, Name, News, Spot,
+    Attr, Errno, FileNotice, FileReply, FileRequest, Happening, Kind, Lease, Name, News, Spot,
 };
 use rustix::{
     fd::{AsFd, OwnedFd},
@@ -212,14 +220,19 @@ impl Reporter {
     }
 
     /// What this thread of the host is told; `None`: what everybody is.
-    pub(crate) fn answer(&self, thread: u32, request: &FileRequest) -> Option<Instead> {
+    pub(crate) fn answer(
+        &self,
+        thread: u32,
+        request: &FileRequest,
+        mount: &Mount,
+    ) -> Option<Instead> {
         if thread != self.thread.load(Ordering::Relaxed) || thread == 0 {
             return None;
         }
         let now = self.now();
         let News { at, what } = now.as_ref()?;
         let is = |spot: &Spot, dir: &Ino, name: &Name| spot.dir == *dir && spot.name == *name;
-        let entry = |attr| Instead::Answer(Ok(FileReply::Entry(attr, Lease::default())));
+        let entry = |attr| former_entry(&mut mount.held(), attr);
         let absent = || Instead::Answer(Ok(FileReply::Absent { lease: false }));
         let real = |spot: &Spot| {
             Instead::Ask(FileRequest::Lookup { parent: spot.dir, name: spot.name.clone() })
@@ -236,6 +249,7 @@ impl Reporter {
             {
                 replaced.map_or_else(absent, entry)
             }
+            (FileRequest::Mknod { .. }, Happening::Made(Kind::File)) => Instead::StandIn,
             (
                 FileRequest::Mknod { .. } | FileRequest::Mkdir { .. } | FileRequest::Symlink { .. },
                 _,
@@ -245,6 +259,7 @@ impl Reporter {
                 _,
             ) => Instead::Answer(Ok(FileReply::Done)),
             (FileRequest::Setattr { ino, .. }, _) => {
+                mount.held().note_dating(*ino);
                 Instead::Ask(FileRequest::Getattr { ino: *ino })
             }
             // No open has this number.
@@ -254,6 +269,17 @@ impl Reporter {
             _ => return None,
         })
     }
+}
+
+/// What a name led to before it was removed. Who has that open may have changed it since.
+fn former_entry(held: &mut Held, attr: Attr) -> Instead {
+    if held.opens.is_used(attr.ino) {
+        held.note_named(attr.ino);
+        return Instead::Former(attr);
+    }
+    let mut entry = FileReply::Entry(attr, Lease::default());
+    held.note(&mut entry, Noted { opening: None, naming: None, changes: 0, recalled: true });
+    Instead::Answer(Ok(entry))
 }
 
 fn thread(name: &str) -> std::thread::Builder {
@@ -294,6 +320,7 @@ fn report_all(
             .send(news)
             .map_or_else(|_| ended(), |()| answers.recv().unwrap_or_else(|_| ended()));
         *mount.reporter.now() = None;
+        mount.end_dating();
         if let Err(error) = reported {
             // It may have been undone meanwhile.
             tracing::debug!(%error, "no watcher hears of something");

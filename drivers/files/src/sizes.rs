@@ -3,6 +3,9 @@
 //! It ignores attributes if a recall, a write or another answer has come since it asked, and the read or seek goes on with the size that it had.
 //! Nobody learns of that. So before such an answer about a *disputed* file, one that was recalled lately, a [doubt](Doubt) is seen to.
 //!
+//! An open with `O_TRUNC` empties a file twice: with the answer, and when it has got the inode's lock, without a word and without doubting the attributes
+//! that have come in between (`fuse_do_setattr`). So those are not to be kept.
+//!
 //! Invariant: the kernel's size is within `bytes_min..=bytes_max`, unless it takes in two things at once. What it may ignore only widens them.
 //! Bounds: one entry for each inode that the kernel has.
 
@@ -16,6 +19,8 @@ use std::{
 
 /// An answer so long after the last recall ends a dispute.
 const QUIET_AFTER: Duration = Duration::from_secs(1);
+/// An open that was answered so long ago is taken to have returned.
+const OPENED_WITHIN: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
 pub(crate) struct Sizes(HashMap<Ino, Size>);
@@ -32,6 +37,17 @@ struct Size {
     bytes_told: u64,
     /// How many threads teach the kernel a cut.
     lessons: u32,
+    /// The most that it has heard of since it last asked for a binding answer, which it does for one at a time.
+    bytes_since: u64,
+    /// Until when an open may empty it again, and whose that is if there is only one.
+    emptying: Option<(Instant, Option<u32>)>,
+}
+
+impl Size {
+    fn reach(&mut self, bytes: u64) {
+        self.bytes_max = self.bytes_max.max(bytes);
+        self.bytes_since = self.bytes_since.max(bytes);
+    }
 }
 
 /// What a file may be to a kernel that ignores an answer.
@@ -67,9 +83,34 @@ impl Sizes {
     }
 
     /// The size for an overtaken answer that is [binding](dunix_fuse::Reply::is_binding): its own would drop what was stored behind that.
-    pub(crate) fn with_growth(&self, ino: Ino, bytes: u64, before: u64) -> u64 {
-        let bytes_max = self.bytes_max(ino);
-        if bytes_max > before { bytes.max(bytes_max) } else { bytes }
+    pub(crate) fn with_growth(&self, ino: Ino, bytes: u64) -> u64 {
+        self.0.get(&ino).map_or(bytes, |size| bytes.max(size.bytes_since))
+    }
+
+    /// Whether an open may yet empty a file after the kernel has taken this size.
+    pub(crate) fn may_be_undone(&self, ino: Ino, bytes: u64, now: Instant) -> bool {
+        let emptying = self.0.get(&ino).and_then(|size| size.emptying);
+        bytes > 0 && emptying.is_some_and(|(until, _)| now < until)
+    }
+
+    /// A thread's request has had an effect. An earlier open of that thread has returned, then.
+    pub(crate) fn note_asker(&mut self, ino: Ino, effect: Effect, thread: u32, now: Instant) {
+        let Some(size) = self.0.get_mut(&ino) else { return };
+        let others = size.emptying.filter(|&(until, whose)| now < until && whose != Some(thread));
+        size.emptying = match effect {
+            Effect::Empties => Some((now + OPENED_WITHIN, others.is_none().then_some(thread))),
+            Effect::Lengthens(_) => others,
+            // It may have been read ahead before the open.
+            Effect::Reads { .. } => return,
+        };
+    }
+
+    /// The kernel asks for attributes. Returns [`Sizes::bytes_max`].
+    pub(crate) fn note_question(&mut self, ino: Ino, is_binding: bool) -> u64 {
+        if is_binding {
+            self.0.entry(ino).and_modify(|size| size.bytes_since = 0);
+        }
+        self.bytes_max(ino)
     }
 
     pub(crate) fn bytes_max(&self, ino: Ino) -> u64 {
@@ -84,13 +125,15 @@ impl Sizes {
     /// The kernel gets a size that it may take or not; the first one makes its inode.
     pub(crate) fn note_answer(&mut self, ino: Ino, bytes: u64, now: Instant) {
         let size = self.0.entry(ino).or_insert(Size { bytes_min: bytes, ..Size::default() });
-        (size.bytes_min, size.bytes_max) = (size.bytes_min.min(bytes), size.bytes_max.max(bytes));
+        size.bytes_min = size.bytes_min.min(bytes);
+        size.reach(bytes);
         size.recalled = size.recalled.filter(|at| now < *at + QUIET_AFTER);
     }
 
     pub(crate) fn note_at_least(&mut self, ino: Ino, bytes: u64) {
         let Some(size) = self.0.get_mut(&ino) else { return };
-        (size.bytes_min, size.bytes_max) = (bytes, size.bytes_max.max(bytes));
+        size.bytes_min = bytes;
+        size.reach(bytes);
     }
 
     pub(crate) fn note_at_most(&mut self, ino: Ino, bytes: u64) {
@@ -101,7 +144,8 @@ impl Sizes {
     /// The kernel is about to hear how long a mapped file is at least.
     pub(crate) fn note_end(&mut self, ino: Ino, bytes: u64) {
         let Some(size) = self.0.get_mut(&ino) else { return };
-        (size.bytes_max, size.bytes_told) = (size.bytes_max.max(bytes), size.bytes_told.max(bytes));
+        size.bytes_told = size.bytes_told.max(bytes);
+        size.reach(bytes);
     }
 
     /// `recalled`: an end that was told may be newer than the answer.
@@ -136,7 +180,7 @@ impl Sizes {
     ) {
         let Some(size) = self.0.get_mut(&ino) else { return };
         match effect {
-            Effect::Lengthens(bytes) => size.bytes_max = size.bytes_max.max(bytes),
+            Effect::Lengthens(bytes) => size.reach(bytes),
             Effect::Reads { offset, bytes } if bytes_read < bytes => {
                 size.bytes_min = size.bytes_min.min(offset.saturating_add(bytes_read));
             }
@@ -253,9 +297,26 @@ mod tests {
     #[test]
     fn a_binding_answer_undoes_no_growth_since_its_question() {
         let mut sizes = disputed(&[5]);
-        assert_eq!(sizes.with_growth(FILE, 2, 5), 2, "it was cut");
+        sizes.note_question(FILE, true);
+        assert_eq!(sizes.with_growth(FILE, 2), 2, "it was cut");
+        sizes.note_end(FILE, 4);
+        assert_eq!(sizes.with_growth(FILE, 2), 4, "and has grown to less than it had");
         sizes.note_effect(FILE, Effect::Lengthens(7), 0, false);
-        assert_eq!([5, 8].map(|bytes| sizes.with_growth(FILE, bytes, 5)), [7, 8]);
+        assert_eq!([5, 8].map(|bytes| sizes.with_growth(FILE, bytes)), [7, 8]);
+    }
+
+    #[test]
+    fn no_size_is_kept_until_all_who_empty_a_file_have_returned() {
+        let (mut sizes, now) = (disputed(&[5]), Instant::now());
+        let (open, write) = (Effect::Empties, Effect::Lengthens(3));
+        let steps = [(open, 1), (write, 2), (write, 1), (open, 1), (open, 2), (write, 2)];
+        let doubts = steps.map(|(effect, thread)| {
+            sizes.note_asker(FILE, effect, thread, now);
+            sizes.may_be_undone(FILE, 3, now)
+        });
+        assert_eq!(doubts, [true, true, false, true, true, true]);
+        assert!(!sizes.may_be_undone(FILE, 0, now));
+        assert!(!sizes.may_be_undone(FILE, 3, now + OPENED_WITHIN));
     }
 
     #[test]

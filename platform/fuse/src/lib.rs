@@ -31,6 +31,7 @@ mod serve;
 mod session;
 
 use dunix_ids::Ino;
+use dunix_wire::files::Attr;
 pub use dunix_wire::files::{Errno, FileReply, FileRequest};
 pub use escort::is_escort;
 pub use mount::{MAX_READ_BYTES, mount_at};
@@ -48,6 +49,10 @@ pub enum Instead {
     Answer(Result<FileReply, Errno>),
     /// As if it had asked this.
     Ask(FileRequest),
+    /// With a file that has lost a name: as it is now, but with its former count of names; if it is gone, as it was.
+    Former(Attr),
+    /// With a new regular file that is none of the volume's. The kernel would take a real one's size whatever has overtaken it (`create_new_entry`).
+    StandIn,
 }
 
 /// Answers the requests of one mount. No method may block for long: each has one of few threads. None may start a thread if that [`is_escort`].

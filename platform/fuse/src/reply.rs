@@ -18,6 +18,8 @@ use std::{
 
 const NAME_BYTES_MAX: u32 = 255;
 const GENERATION: Generation = Generation(0);
+/// The kernel's number of a [stand-in](crate::Instead::StandIn); no file has it.
+const STAND_IN: fuser::INodeNo = fuser::INodeNo(u64::MAX - 1);
 
 /// Answers one request of the kernel; dropped, it answers EIO.
 #[must_use]
@@ -38,6 +40,9 @@ pub struct Reply {
     pub(crate) append: Option<(Arc<Appends>, u64)>,
     pub(crate) is_for_size: bool,
     pub(crate) is_binding: bool,
+    pub(crate) keeps_attr: bool,
+    /// See [`crate::Instead::Former`].
+    pub(crate) former: Option<Box<Attr>>,
 }
 
 pub(crate) enum Form {
@@ -92,9 +97,30 @@ impl Reply {
         self.is_binding
     }
 
+    /// The kernel is to ask again for the attributes in the answer, also if they are lent.
+    pub fn keep_no_attr(&mut self) {
+        self.keeps_attr = false;
+    }
+
+    /// Its name has no life, so nobody finds it.
+    pub(crate) fn send_stand_in(self) {
+        crate::readers::HAS_ANSWERED.set(true);
+        if let Form::Entry(reply) = self.form {
+            let attr = fuser::FileAttr { ino: STAND_IN, nlink: 1, ..convert::no_attr() };
+            reply.entry_with_ttls(&Duration::ZERO, &Duration::ZERO, &attr, GENERATION);
+        }
+    }
+
     /// Gives the answer; an answer to another question is EIO. One to a write may have the volume asked for more.
     pub fn send(self, answer: Result<FileReply, Errno>, payload: &[u8]) {
         crate::readers::HAS_ANSWERED.set(true);
+        if let Some(&former) = self.former.as_deref() {
+            let attr = match answer {
+                Ok(FileReply::Attr(now, _)) => Attr { nlink: former.nlink, ..now },
+                _ => former,
+            };
+            return self.succeed(FileReply::Entry(attr, Lease::default()), &[]);
+        }
         match answer {
             Ok(answer) => self.succeed(answer, payload),
             Err(errno) => self.fail(errno),
@@ -107,6 +133,9 @@ impl Reply {
         }
         if let FileReply::Appended { bytes, .. } = answer {
             answer = FileReply::Written(bytes);
+        }
+        if let FileReply::Attr(_, lease) | FileReply::Entry(_, lease) = &mut answer {
+            lease.attr &= self.keeps_attr;
         }
         let (names, id_first, root) = (self.names_can_be_recalled, self.id_first, self.root);
         let shown_ino = |ino| if ino == Ino::ROOT { root } else { ino };

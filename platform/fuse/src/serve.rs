@@ -85,13 +85,18 @@ impl Server {
     /// As [`Server::ask`], for requests of whoever [reports](Volume::answer_reporter).
     fn ask_for(&self, who: &Request, request: FileRequest, payload: &[u8], form: Form) {
         let is_binding = matches!(request, FileRequest::Setattr { .. });
-        let reply = Reply { is_binding, ..self.reply(who, form) };
+        let mut reply = Reply { is_binding, ..self.reply(who, form) };
         let request = match self.volume.answer_reporter(who.pid(), &request) {
             None => return self.ask_with(request, payload, reply),
             Some(Instead::Answer(answer)) => return reply.send(answer, &[]),
             Some(Instead::Ask(request)) => request,
+            Some(Instead::Former(attr)) => {
+                reply.former = Some(Box::new(attr));
+                FileRequest::Getattr { ino: attr.ino }
+            }
+            Some(Instead::StandIn) => return reply.send_stand_in(),
         };
-        // It is to keep nothing.
+        // It is to keep no name.
         self.volume.ask(request, &[], Reply { names_can_be_recalled: false, ..reply });
     }
 
@@ -111,6 +116,8 @@ impl Server {
             append: None,
             is_for_size: false,
             is_binding: false,
+            keeps_attr: true,
+            former: None,
         }
     }
 

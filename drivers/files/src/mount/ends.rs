@@ -62,9 +62,16 @@ impl Mount {
         .await;
     }
 
+    /// The [reporter](crate::reporter) is done with a file, whose dates it may have set.
+    pub(crate) fn end_dating(&self) {
+        if self.held().dating.take().is_some() {
+            self.lesson_ended.notify_all();
+        }
+    }
+
     pub(super) fn wait_for_lessons(&self, ino: Ino) {
-        let is_being_taught = |held: &mut Held| held.sizes.is_being_taught(ino);
-        drop(self.lesson_ended.wait_timeout_while(self.held(), RECALLS_WAIT, is_being_taught));
+        let is_taking = |held: &mut Held| held.is_taking_size(ino);
+        drop(self.lesson_ended.wait_timeout_while(self.held(), RECALLS_WAIT, is_taking));
     }
 
     /// Does what the kernel does when it takes a greater size from an answer, and waits for pages as that does.

@@ -24,7 +24,7 @@ use dunix_wire::files::{
 };
 use std::{
     sync::{Arc, PoisonError, atomic::Ordering},
-    time::Duration,
+    time::{Duration, Instant},
 };
 use tracing::Instrument;
 
@@ -288,7 +288,7 @@ impl Errand {
             .then_some(Recall::End(ino, end))
     }
 
-    pub(super) fn give(self, answer: FileAnswer, payload: &[u8]) {
+    pub(super) fn give(mut self, answer: FileAnswer, payload: &[u8]) {
         if self.reads_symlink
             && let Some(listener) = self.mount.files.0.symlinks.get()
         {
@@ -325,12 +325,18 @@ impl Errand {
             let held = &mut *self.mount.held();
             if let Some((ino, effect)) = self.effect {
                 held.sizes.note_effect(ino, effect, payload.len() as u64, recalled);
+                held.sizes.note_asker(ino, effect, self.reply.asker(), Instant::now());
             }
             if let (FileReply::Attr(attr, _), true) = (&mut *reply, self.reply.is_binding()) {
                 if recalled && !self.cuts {
-                    attr.size = held.sizes.with_growth(attr.ino, attr.size, self.bytes_before);
+                    attr.size = held.sizes.with_growth(attr.ino, attr.size);
                 }
                 held.sizes.note_binding(attr.ino, attr.size, recalled);
+            }
+            if let FileReply::Attr(attr, _) | FileReply::Entry(attr, _) = &*reply
+                && held.sizes.may_be_undone(attr.ino, attr.size, Instant::now())
+            {
+                self.reply.keep_no_attr();
             }
             if let (FileReply::Done, Some(leaving)) = (&*reply, self.leaving) {
                 held.note_leaving(&leaving);
@@ -538,7 +544,6 @@ mod tests {
     use super::*;
     use crate::loopback::Loopback;
     use dunix_ids::{NodeId, VolumeId};
-    use std::time::Instant;
 
     #[tokio::test]
     async fn what_is_opened_for_nobody_is_not_reclaimed() {

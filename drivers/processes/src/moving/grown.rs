@@ -35,7 +35,7 @@ fn learn_size(node: &Node, host_tid: u32, address: u64) -> Option<bool> {
     let size = |how: AtFlags| {
         Some(statx(&file, "", AtFlags::EMPTY_PATH | how, StatxFlags::SIZE).ok()?.stx_size)
     };
-    Some(size(AtFlags::empty())? > offset && size(AtFlags::STATX_DONT_SYNC)? <= offset)
+    Some(size(AtFlags::STATX_FORCE_SYNC)? > offset && size(AtFlags::STATX_DONT_SYNC)? <= offset)
 }
 
 /// Whether a mapping is of a file of the tree. Nobody else changes other files, and their servers may be guests, who need not answer.

@@ -394,6 +394,9 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("seeks_miss_no_cut", |lab| {
         resized(lab, "rotated", concat!(include_str!("couple.py"), include_str!("rotated.py")))
     }),
+    Scenario::new("reports_to_watchers_undo_no_growth", |lab| {
+        resized(lab, "reported", include_str!("reported.py"))
+    }),
     Scenario::new("kept_mappings_follow_a_model", |lab| {
         resized(lab, "modelled", include_str!("modelled.py"))
     }),
