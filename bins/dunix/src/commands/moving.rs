@@ -30,9 +30,11 @@ pub async fn run(fabric: &Fabric, args: &MoveArgs) -> Result<(), Failure> {
         stdout.write_all(b"\n")?;
     }
     match outcome {
-        MoveOutcome::Moved(moved) if !args.json => {
-            Ok(writeln!(stdout, "{}", in_words(pid, &moved, ", which share memory with it"))?)
-        }
+        MoveOutcome::Moved(moved) if !args.json => Ok(writeln!(
+            stdout,
+            "{}",
+            in_words(pid, &moved, ", which share memory or an epoll set with it")
+        )?),
         MoveOutcome::Moved(_) => Ok(()),
         MoveOutcome::Refused(refused) => {
             let what = if refused.gone { "is gone" } else { moving_tree::whereabouts(&refused) };

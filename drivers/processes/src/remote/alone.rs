@@ -7,6 +7,7 @@
 //!
 //! A process that sleeps has what it had, and is not read again; but one with a socket of unix(7) is, for what may have come for it.
 
+use super::capture::Capture;
 use super::hands::passengers;
 use super::past::Instant;
 use crate::host;
@@ -15,12 +16,14 @@ use dunix_linux::idlers::Idlers;
 use dunix_linux::shortage::numbers_in;
 use dunix_linux::{Errno, kcmp};
 use std::collections::{BTreeMap, BTreeSet};
-use std::os::fd::BorrowedFd;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::Mutex;
 use std::time::Duration;
 
 /// How often it is looked who was made meanwhile, while others fork.
 const LOOKS_MAX: usize = 8;
+/// How often holders are looked up while some let go; then a description counts as shared.
+const LOOKUPS_MAX: usize = 4;
 /// How long a look waits for the node's own processes to take descriptors out of their sockets; beyond it nothing is certain.
 const TAKEN_WITHIN: Duration = Duration::from_millis(500);
 const LOOK_AGAIN: Duration = Duration::from_micros(500);
@@ -228,13 +231,45 @@ impl Holders {
     }
 }
 
+impl Capture {
+    /// Whether nobody else has the description of the process's descriptor `number`.
+    pub(super) fn is_alone_with(&mut self, number: i32, fd: &OwnedFd) -> bool {
+        !self.is_message()
+            && !self.parent_has(number)
+            && self.is_only_with(number, fd, &BTreeSet::new())
+    }
+
+    /// The same but for some `company`, by their host numbers.
+    pub(super) fn is_only_with(
+        &mut self,
+        number: i32,
+        fd: &OwnedFd,
+        company: &BTreeSet<u32>,
+    ) -> bool {
+        let (node, own) = (self.offer.node.clone(), (self.host_pid, number));
+        for _ in 0..LOOKUPS_MAX {
+            match self.holders().is_alone(&node, own, fd.as_fd(), company) {
+                Some(is_alone) => return is_alone,
+                None => self.holders = None,
+            }
+        }
+        false
+    }
+
+    /// Whether its parent runs here and has the same description by the same number, which spares a look at all processes.
+    fn parent_has(&self, number: i32) -> bool {
+        let has = |parent| kcmp::same_description_of((self.host_pid, number), (parent, number));
+        self.parent().map(has) == Some(Ok(true))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::super::hands::has_passengers;
     use super::*;
     use std::io::Read;
     use std::net::TcpListener;
-    use std::os::fd::{AsFd, AsRawFd};
+    use std::os::fd::AsRawFd;
     use std::os::unix::net::UnixStream;
 
     #[test]

@@ -32,7 +32,6 @@ use rustix::net::sockopt::{
 };
 use rustix::net::{AddressFamily, SocketAddrAny, SocketType, getpeername, getsockname};
 use rustix::pipe::fcntl_getpipe_size;
-use std::collections::BTreeSet;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
 use std::time::Duration;
@@ -105,7 +104,7 @@ pub(crate) struct Capture {
     /// All of its descriptors.
     all: Vec<Descriptor>,
     /// Who on this node has what it has, looked up once.
-    holders: Option<Arc<Holders>>,
+    pub(super) holders: Option<Arc<Holders>>,
     /// How often they were looked up again.
     looks: u32,
     held: Vec<Held>,
@@ -345,38 +344,8 @@ impl Capture {
         self.reason == Reason::Message
     }
 
-    /// Whether nobody else has the description of the process's descriptor `number`.
-    pub(super) fn is_alone_with(&mut self, number: i32, fd: &OwnedFd) -> bool {
-        !self.is_message()
-            && !self.parent_has(number)
-            && self.is_only_with(number, fd, &BTreeSet::new())
-    }
-
-    /// The same but for some `company`, by their host numbers.
-    pub(super) fn is_only_with(
-        &mut self,
-        number: i32,
-        fd: &OwnedFd,
-        company: &BTreeSet<u32>,
-    ) -> bool {
-        let (node, own) = (self.offer.node.clone(), (self.host_pid, number));
-        for _ in 0..LOOKS_MAX {
-            match self.holders().is_alone(&node, own, fd.as_fd(), company) {
-                Some(is_alone) => return is_alone,
-                None => self.holders = None,
-            }
-        }
-        false
-    }
-
-    /// Whether its parent runs here and has the same description by the same number, which spares a look at all processes.
-    fn parent_has(&self, number: i32) -> bool {
-        let has = |parent| kcmp::same_description_of((self.host_pid, number), (parent, number));
-        self.parent().map(has) == Some(Ok(true))
-    }
-
     /// The host's number of its parent, if that runs here.
-    fn parent(&self) -> Option<u32> {
+    pub(super) fn parent(&self) -> Option<u32> {
         self.offer
             .node
             .look(|state| state.host_pid(state.table.parent(state.caller(self.host_pid)?.pid)?))

@@ -98,6 +98,7 @@ def ordered():
     """signal(7): real-time signals keep their order over a move that is refused."""
     signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGRTMIN])
     shared, (done, doing) = select.epoll(), os.pipe()
+    shared.register(libc.signalfd(-1, bytes(128), 0))
     if (child := os.fork()) == 0:
         os.read(done, 1)
         values = [info.si_status for info in iter(lambda: signal.sigtimedwait([signal.SIGRTMIN], 0), None)]
