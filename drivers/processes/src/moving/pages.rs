@@ -28,13 +28,21 @@ pub(crate) fn source_of<'a>(
 ) -> Result<PageSource, Errno> {
     let scan = PageScan::of(process)?;
     let (mut needed, mut rest) = (Vec::new(), Vec::new());
-    for look in looks {
-        let range = look.range.clone();
-        if look.may_follow && !is_shims(range.start) {
+    let follows = |look: &Look| look.may_follow && !is_shims(look.range.start);
+    let mut looks = looks.peekable();
+    while let Some(look) = looks.next() {
+        let mut range = look.range.clone();
+        if follows(look) {
             rest.push(range);
         } else if look.is_whole {
             needed.push(range);
         } else {
+            // Libraries lie side by side, with several mappings each: one request does for all.
+            while let Some(next) =
+                looks.next_if(|it| it.range.start == range.end && !it.is_whole && !follows(it))
+            {
+                range.end = next.range.end;
+            }
             scan.own_pages(range, &mut needed)?;
         }
     }
@@ -102,4 +110,24 @@ fn open_memory(host_pid: u32) -> Result<File, Errno> {
 
 fn errno(error: &std::io::Error) -> Errno {
     Errno::from_io_error(error).unwrap_or(Errno::IO)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_scan_of_neighbours_ends_at_a_gap_and_at_what_follows() {
+        let memory = std::hint::black_box(vec![1_u8; 8 * 4096]);
+        let at = |page: u64| (memory.as_ptr() as u64).next_multiple_of(4096) + page * 4096;
+        let look = |page: u64| Look {
+            range: at(page)..at(page + 1),
+            is_whole: false,
+            may_follow: page == 4,
+        };
+        let looks = [0, 1, 3, 4, 5].map(look);
+        let source = source_of(std::process::id(), looks.iter(), false).unwrap();
+        assert_eq!(source.needed, [at(0)..at(2), at(3)..at(4), at(5)..at(6)]);
+        assert_eq!(source.rest.first(), Some(&looks[3].range));
+    }
 }
