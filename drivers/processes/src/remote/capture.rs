@@ -108,7 +108,7 @@ pub(crate) struct Capture {
     /// How often they were looked up again.
     looks: u32,
     held: Vec<Held>,
-    /// Where they are in it: sockets by their inodes, else in the [order](kcmp::order) of their descriptions.
+    /// Where they are in it: by their inodes, then in the [order](kcmp::order) of their descriptions.
     ordered: Vec<usize>,
     pub(super) offer: Offer,
     /// Files with locks that go along.
@@ -296,12 +296,9 @@ impl Capture {
                 return Ok(held.index);
             }
         }
-        let is_socket = |it: &Stat| FileType::from_raw_mode(it.st_mode) == FileType::Socket;
-        let socket = |it: &Stat| is_socket(it).then_some(it.st_ino);
-        let its = |at: &usize| socket(&self.held[*at].stat);
-        let first = self.ordered.partition_point(|at| its(at) < socket(stat));
-        let alike =
-            &self.ordered[first..self.ordered.partition_point(|at| its(at) <= socket(stat))];
+        let its = |at: &usize| self.held[*at].stat.st_ino;
+        let first = self.ordered.partition_point(|at| its(at) < stat.st_ino);
+        let alike = &self.ordered[first..self.ordered.partition_point(|at| its(at) <= stat.st_ino)];
         let found = kcmp::search(alike, |at| self.held[*at].fd.as_fd(), fd.as_fd());
         found.map(|at| self.held[alike[at]].index).map_err(|at| first + at)
     }
