@@ -149,7 +149,11 @@ fn look(
     if may_be_open {
         // What nobody has mapped is used by calls alone, which work from afar.
         let mapped: BTreeSet<FileKey> = links.values().flatten().cloned().collect();
-        for (pid, its) in &mut links {
+        // If these map all of it, their own descriptors link them to nobody else.
+        let theirs: BTreeSet<&FileKey> =
+            some.iter().filter_map(|pid| links.get(pid)).flatten().collect();
+        let lack_any = theirs.len() < mapped.len();
+        for (pid, its) in links.iter_mut().filter(|(pid, _)| lack_any || !some.contains(*pid)) {
             let open = memory_opened_by(*pid)?.into_iter().map(|(key, _)| key);
             its.extend(open.filter(|key| mapped.contains(key)));
         }
