@@ -33,6 +33,7 @@ mod image;
 mod joined;
 mod late;
 mod leave;
+mod lookups;
 mod made;
 mod mappings;
 mod named;

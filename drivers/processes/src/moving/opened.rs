@@ -128,7 +128,7 @@ fn is_socket(link: &[u8]) -> bool {
     link.starts_with(b"socket:[")
 }
 
-fn is_file(link: &[u8]) -> bool {
+pub(super) fn is_file(link: &[u8]) -> bool {
     link.starts_with(b"/") && !ELSEWHERE.iter().any(|folder| link.starts_with(folder))
 }
 

@@ -267,6 +267,13 @@ impl Handler for MeshFace {
                     reply.send(encode(&ProcessesAnswer::Ready { is_laid: laid.is_ok() }));
                 });
             }
+            ProcessesCall::ExpectFiles { id, paths } => {
+                let node = node.clone();
+                node.runtime.clone().spawn(async move {
+                    node.look_up_ahead(from, id, paths).await;
+                    reply.send(encode(&ProcessesAnswer::Drained));
+                });
+            }
             ProcessesCall::KeepPattern { id, draft } => {
                 reply.send(encode(&ProcessesAnswer::Is(node.keep_pattern(from, id, draft))));
             }
