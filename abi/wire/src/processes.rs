@@ -206,8 +206,8 @@ pub enum ProcessesCall {
     ExtendPattern { id: MoveId, pages: Vec<DraftPages> },
     /// The size of the callee's pipe that a relay of this object writes to, after a try to give it that which is `wanted`. Answered `Capacity`.
     Capacity { object: ObjectId, wanted: Option<u32> },
-    /// Processes of this move, of which the callee has a draft, are going to open these paths there. Answered `Drained`.
-    ExpectFiles { id: MoveId, paths: Vec<Vec<u8>> },
+    /// Processes that move to the callee are going to open these paths there. Answered `Drained`.
+    ExpectFiles(Vec<Vec<u8>>),
 }
 
 /// The node that keeps what has a name.

@@ -254,9 +254,6 @@ impl Node {
         while let Some(foretold) = foretelling.join_next().await {
             drafts.extend(foretold.ok().flatten());
         }
-        if !drafts.is_empty() {
-            self.foretell_files((id, to), pids).await;
-        }
         drafts
     }
 

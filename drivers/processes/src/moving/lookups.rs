@@ -4,15 +4,21 @@
 //! Refuses: to promise anything. Nothing is opened or kept, and nobody hears what was found.
 
 use super::draft::READY_WAIT;
-use super::files::{look_up, root_of};
-use super::opened::{ByLink, is_file, note};
-use crate::node::{Node, lock};
+use super::files::look_up;
+use super::opened::{ByLink, Ends, is_file, note};
+use crate::node::Node;
+use crate::remote::name_of;
 use dunix_ids::{NodeId, Pid};
-use dunix_wire::processes::{MoveId, ProcessesCall};
-use rustix::fs::{ResolveFlags, fstat};
+use dunix_wire::processes::ProcessesCall;
+use rustix::fs::{
+    AtFlags, CWD, Mode, OFlags, ResolveFlags, StatxFlags, fstat, makedev, open, statx,
+};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::Semaphore;
 
+/// Who leaves sooner moves often, mostly to nodes that know his files: to tell them would only be more work.
+const STAY_MIN: Duration = Duration::from_secs(1);
 /// Fewer files are worth neither a message nor a thread.
 const FILES_MIN: usize = 4;
 /// Most files of a move, and most threads for them. The processes look further ones up by themselves.
@@ -22,32 +28,54 @@ const THREADS_MAX: usize = 8;
 const ALL_THREADS_MAX: usize = 32;
 
 impl Node {
-    /// Has the target of a move, which has a draft of it, look up what the processes read. Waits at most [`READY_WAIT`] for it.
-    pub(super) async fn foretell_files(&self, (id, to): (MoveId, NodeId), pids: &[Pid]) {
-        let host_pids: Vec<u32> =
-            self.look(|state| pids.iter().filter_map(|pid| state.host_pid(*pid)).collect());
-        let read = self.runtime.spawn_blocking(move || only_read_by(&host_pids));
-        let links = read.await.unwrap_or_default();
-        if links.len() < FILES_MIN {
+    /// Has the target of a move look up what the processes read. Takes at most [`READY_WAIT`].
+    pub(super) async fn foretell_files(self: &Arc<Node>, pids: &[Pid], to: NodeId) {
+        let host_pids: Vec<u32> = self.look(|state| {
+            let has_stayed = |pid: &&Pid| {
+                state.locals.get(*pid).is_some_and(|it| it.settled.since.elapsed() >= STAY_MIN)
+            };
+            pids.iter().filter(has_stayed).filter_map(|pid| state.host_pid(*pid)).collect()
+        });
+        if host_pids.is_empty() {
             return;
         }
-        let paths = links.into_iter().take(FILES_MAX).map(|link| self.below_root(link)).collect();
-        let call = ProcessesCall::ExpectFiles { id, paths };
-        // What is wrong with the node shows when the processes are to come.
-        let _ = tokio::time::timeout(READY_WAIT, self.ask_peer(to, &call)).await;
+        let node = self.clone();
+        let named = self.runtime.spawn_blocking(move || node.paths_read_by(host_pids));
+        let foretelling = async {
+            let paths = named.await.unwrap_or_default();
+            if paths.len() >= FILES_MIN {
+                // What is wrong with the node shows when the processes are to come.
+                let _ = self.ask_peer(to, &ProcessesCall::ExpectFiles(paths)).await;
+            }
+        };
+        let _ = tokio::time::timeout(READY_WAIT, foretelling).await;
     }
 
-    /// Answers [`ProcessesCall::ExpectFiles`]: looks them up side by side, as a shell of that move sees the tree.
-    pub(crate) async fn look_up_ahead(&self, from: NodeId, id: MoveId, paths: Vec<Vec<u8>>) {
+    /// Only true names of the tree: they are looked up with all rights, and a guest's own mounts may show any. Blocks on the tree.
+    fn paths_read_by(&self, mut host_pids: Vec<u32>) -> Vec<Vec<u8>> {
+        host_pids.retain(|pid| self.check_namespaces(*pid).is_ok());
+        let path = |(shown, ends): (Vec<u8>, Ends)| {
+            let (pid, number) = *ends.readers.first()?;
+            let link = format!("/proc/{pid}/fd/{number}");
+            let found = statx(CWD, link, AtFlags::STATX_DONT_SYNC, StatxFlags::INO).ok()?;
+            let (device, inode) =
+                (makedev(found.stx_dev_major, found.stx_dev_minor), found.stx_ino);
+            if !self.arena.meant(inode).is(device, inode) {
+                return None;
+            }
+            name_of(self, pid, &shown, (device, inode)).map(|name| self.below_root(name))
+        };
+        only_read_by(&host_pids).into_iter().take(FILES_MAX).filter_map(path).collect()
+    }
+
+    /// Answers [`ProcessesCall::ExpectFiles`]: looks them up side by side.
+    pub(crate) async fn look_up_ahead(&self, mut paths: Vec<Vec<u8>>) {
         static TURNS: Semaphore = Semaphore::const_new(ALL_THREADS_MAX);
-        if id.source != from || paths.len() > FILES_MAX {
-            return;
-        }
-        let shell = lock(&self.laid)
-            .iter()
-            .find(|((of, _), _)| *of == id)
-            .map(|(_, laid)| laid.shell.hall.host_pid);
-        let Some(Ok(root)) = shell.map(root_of) else { return };
+        paths.truncate(FILES_MAX);
+        let Ok(_turn) = TURNS.try_acquire() else { return };
+        let root = || open("/", OFlags::PATH | OFlags::CLOEXEC, Mode::empty());
+        let Ok(root) = self.run_at_root((self.ids_base, self.ids_base), root) else { return };
+        let Ok(Ok(root)) = root.await else { return };
         let (root, mut looking) = (Arc::new(root), Vec::new());
         for some in paths.chunks(paths.len().div_ceil(THREADS_MAX).max(FILES_MIN)) {
             let Ok(turn) = TURNS.try_acquire() else { break };
@@ -67,11 +95,11 @@ impl Node {
 }
 
 /// The files that host processes have open, and none of them for writing; as the host shows them.
-fn only_read_by(host_pids: &[u32]) -> Vec<Vec<u8>> {
+fn only_read_by(host_pids: &[u32]) -> ByLink {
     let mut by_link = ByLink::new();
     host_pids.iter().for_each(|pid| note(*pid, is_file, &mut by_link));
     by_link.retain(|_, ends| ends.writers.is_empty());
-    by_link.into_keys().collect()
+    by_link
 }
 
 #[cfg(test)]
@@ -85,7 +113,7 @@ mod tests {
         let name = format!("dunix-lookups-{own}");
         let file = std::env::temp_dir().join(&name);
         let count =
-            || only_read_by(&[own]).iter().filter(|it| it.ends_with(name.as_bytes())).count();
+            || only_read_by(&[own]).keys().filter(|it| it.ends_with(name.as_bytes())).count();
         let writer = File::create(&file).unwrap();
         let _readers = [File::open(&file).unwrap(), File::open(&file).unwrap()];
         let while_written = count();

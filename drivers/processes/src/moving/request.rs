@@ -294,9 +294,14 @@ impl Node {
         }
         let all: Vec<Pid> = [pid].into_iter().chain(companions.iter().copied()).collect();
         self.foretell_programs(&all, to).await;
+        // Lookups and drafts are more work for a shorter halt, during which others use the CPUs of a crowded node.
+        let halts_at_once = request.wish.if_welcome && self.is_crowded();
+        if !halts_at_once {
+            // First: memory that has been copied would change meanwhile.
+            self.foretell_files(&all, to).await;
+        }
         let precopy = self.precopy(id, &all, to).await;
-        // A draft is more work for a shorter halt, during which others use the CPUs of a crowded node.
-        let drafts = match request.wish.if_welcome && self.is_crowded() {
+        let drafts = match halts_at_once {
             true => BTreeMap::new(),
             false => self.foretell_all(id, &all, (to, request.wish)).await,
         };

@@ -112,7 +112,7 @@ impl Node {
     }
 
     /// Runs `work` on a thread of its own that looks names up from the guests' root, as this user and group.
-    pub(super) fn run_at_root<T: Send + 'static>(
+    pub(crate) fn run_at_root<T: Send + 'static>(
         &self,
         owner: (u32, u32),
         work: impl FnOnce() -> Result<T> + Send + 'static,

@@ -267,10 +267,10 @@ impl Handler for MeshFace {
                     reply.send(encode(&ProcessesAnswer::Ready { is_laid: laid.is_ok() }));
                 });
             }
-            ProcessesCall::ExpectFiles { id, paths } => {
+            ProcessesCall::ExpectFiles(paths) => {
                 let node = node.clone();
                 node.runtime.clone().spawn(async move {
-                    node.look_up_ahead(from, id, paths).await;
+                    node.look_up_ahead(paths).await;
                     reply.send(encode(&ProcessesAnswer::Drained));
                 });
             }
