@@ -121,7 +121,7 @@ pub(crate) struct Thread {
     pending: UnsafeCell<[SigInfo; PENDING_MAX]>,
     /// What the daemon reads of the thread while it is parked.
     pub(crate) park_record: UnsafeCell<ParkRecord>,
-    /// A context to resume: a new thread's first, or that of a guest's rt_sigreturn.
+    /// A new thread's first context.
     pub(crate) resumable: UnsafeCell<Resumable>,
     own_process: UnsafeCell<Process>,
     own_remote_fds: High,

@@ -20,11 +20,6 @@ pub(crate) fn rt_sigreturn(thread: &Thread, context: &Context) {
     frame.context.regs.rip = rewrite::real(frame.context.regs.rip);
     frame.context.mask = super::veil::set(thread, frame.context.mask);
     thread.note_mask(frame.context.mask);
-    // SAFETY: the area is this thread's, and nothing else is resumed from it at this time; the
-    // kernel checks what the guest wrote.
-    unsafe {
-        let kept = &raw mut (*thread.resumable.get()).frame;
-        kept.write(frame);
-        switch::resume(kept)
-    }
+    // SAFETY: a signal that comes meanwhile has its frame below this one; the kernel checks what the guest wrote.
+    unsafe { switch::resume(&raw const frame) }
 }
