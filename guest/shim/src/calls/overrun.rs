@@ -12,6 +12,7 @@ pub(super) const SI_TIMER: i32 = -2;
 const TIMERS_MAX: usize = 64;
 
 /// A timer's number, and its count in the upper half.
+#[unsafe(link_section = ".bss.long.3")]
 static COUNTS: [AtomicU64; TIMERS_MAX] = [const { AtomicU64::new(0) }; TIMERS_MAX];
 
 /// Answers timer_getoverrun(2) or timer_settime(2).

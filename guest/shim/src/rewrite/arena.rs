@@ -29,17 +29,27 @@ struct Arena {
     used: [AtomicU64; PAGES],
 }
 
-/// Filled in order, under the lock.
+/// Every start writes this one, and few processes need more.
+#[unsafe(link_section = ".bss.steady")]
+static FIRST: Arena = Arena::new();
 #[unsafe(link_section = ".bss.long.1")]
-static ALL: [Arena; ARENAS] =
-    [const { Arena { start: AtomicU64::new(0), used: [const { AtomicU64::new(0) }; _] } }; _];
+static FURTHER: [Arena; ARENAS - 1] = [const { Arena::new() }; _];
 static COUNT: AtomicUsize = AtomicUsize::new(0);
 
-fn all() -> &'static [Arena] {
-    &ALL[..COUNT.load(Ordering::Acquire).min(ARENAS)]
+/// They are filled in order, under the lock.
+fn nth(index: usize) -> Option<&'static Arena> {
+    index.checked_sub(1).map_or(Some(&FIRST), |index| FURTHER.get(index))
+}
+
+fn all() -> impl Iterator<Item = &'static Arena> {
+    (0..COUNT.load(Ordering::Acquire)).map_while(nth)
 }
 
 impl Arena {
+    const fn new() -> Arena {
+        Arena { start: AtomicU64::new(0), used: [const { AtomicU64::new(0) }; _] }
+    }
+
     fn start(&self) -> u64 {
         self.start.load(Ordering::Relaxed)
     }
@@ -74,7 +84,7 @@ impl Arena {
 
 /// Whether a site at an address could lead to an arena.
 pub(super) fn is_near(address: u64) -> bool {
-    all().iter().any(|arena| arena.start().abs_diff(address) <= (1 << 31) + ARENA_BYTES)
+    all().any(|arena| arena.start().abs_diff(address) <= (1 << 31) + ARENA_BYTES)
 }
 
 /// The written slot of a call that an address lies in, and what it says of its site.
@@ -82,7 +92,7 @@ pub(super) fn slot_of(address: u64) -> Option<(u64, Site)> {
     let slot = address & !(SLOT_BYTES - 1);
     // SAFETY: a written slot is readable and never changes again.
     let site = || Site::found(unsafe { &*(slot as *const Slot) });
-    all().iter().any(|arena| arena.is_used(slot)).then(site)?.map(|site| (slot, site))
+    all().any(|arena| arena.is_used(slot)).then(site)?.map(|site| (slot, site))
 }
 
 /// Writes slots, under the lock. Arenas are writable until it is dropped.
@@ -124,8 +134,8 @@ impl Writer {
     }
 
     fn grow(&mut self, map: impl FnOnce() -> Result<u64, Errno>) -> Result<(), Errno> {
-        let index = all().len();
-        ALL.get(index).ok_or(Errno::ENOMEM)?.start.store(map()?, Ordering::Relaxed);
+        let index = COUNT.load(Ordering::Acquire);
+        nth(index).ok_or(Errno::ENOMEM)?.start.store(map()?, Ordering::Relaxed);
         COUNT.store(index + 1, Ordering::Release);
         self.open |= 1 << index;
         Ok(())
