@@ -31,7 +31,15 @@ use dunix_shim_core::signal::SigSet;
 ///
 /// Called with all signals blocked and no lock held, on the thread's shim stack. Guest code may run
 /// next, or the call that the thread was about to issue. `mask` is the guest's there; only that of [the first thread](FirstThread) counts.
+#[inline(never)] // Its callers have little room (shim.ld).
 pub(crate) fn if_asked(thread: &Thread, mask: SigSet) {
+    if is_asked(thread) {
+        while_asked(thread, mask);
+    }
+}
+
+#[inline(never)] // It would lie in the text that every child runs.
+fn while_asked(thread: &Thread, mask: SigSet) {
     while is_asked(thread) {
         let tid = u64::from(thread.tid.get());
         if thread.is_vfork_child.get() {
