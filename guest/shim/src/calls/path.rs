@@ -141,9 +141,9 @@ fn special_folder(
     }
     let folder = if at == 0 { host::AT_FDCWD } else { host::fd_arg(host::int_arg(args[0])) };
     if proc_path::may_begin_own(start) {
-        let here = identity(folder, c"")?;
+        let here = host::identity(folder).ok()?;
         let mut own = [c"/proc/self", c"/proc/thread-self"].into_iter();
-        let found = own.find(|own| identity(host::AT_FDCWD, own) == Some(here))?;
+        let found = own.find(|own| leads_to(own, &here))?;
         return Some([found.to_bytes(), &b""[..]]);
     }
     if !proc_path::may_begin_process(start) && !start.starts_with(b"0\0") {
