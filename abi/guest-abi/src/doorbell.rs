@@ -438,6 +438,10 @@ pub const REMOTE_FDS: i32 = 1 << 16;
 /// Bitmap words for those from 1024 on, which few processes have: they are told apart, and only if there are any.
 pub const HIGH_FD_WORDS: usize = REMOTE_FDS as usize / 64 - REMOTE_FD_WORDS;
 
+/// Where an image has found sites to rewrite in its dynamic linker, for the next one at this node; zeros: not known. Only shims read it, and a
+/// wrong one only leaves sites as they are.
+pub type LinkerHint = [u64; 2];
+
 /// The signalfds that outlive an exec: the complement of each one's number, then zeros.
 pub type SignalFdList = [i32; SIGNALFDS_MAX];
 /// Further ones tell what the host does.
@@ -474,6 +478,8 @@ pub struct StartInfo {
     pub signals_blocked: u64,
     /// Those that it inherits.
     pub signalfds: SignalFdList,
+    /// The former image's.
+    pub linker: LinkerHint,
     /// What the process has used at other nodes, as `struct rusage`.
     pub used_elsewhere: [u64; 18],
     /// The same of the children that it has waited for.
@@ -498,6 +504,7 @@ impl StartInfo {
             signals_ignored: 0,
             signals_blocked: 0,
             signalfds: [0; _],
+            linker: [0; _],
             used_elsewhere: [0; 18],
             children_used: [0; 18],
             paths: [0; 2 * PATH_BYTES],
@@ -550,6 +557,8 @@ pub struct ExecRequest {
     pub timers: [[u64; 4]; 3],
     /// Those that the next image inherits.
     pub signalfds: SignalFdList,
+    /// For the next image.
+    pub linker: LinkerHint,
 }
 
 /// What [`OP_WAIT`] found.

@@ -427,6 +427,7 @@ impl State {
             ignored: None,
             blocked: 0,
             signalfds: launching.signalfds,
+            linker: [0; _],
             users: None,
         };
         let remote = launching.remote.take().unwrap_or_default();

@@ -130,6 +130,7 @@ static STARTED: Room = Room(UnsafeCell::new(StartInfo {
     signals_ignored: 0,
     signals_blocked: 0,
     signalfds: [0; _],
+    linker: [0; _],
     used_elsewhere: [0; 18],
     children_used: [0; 18],
     paths: [0; 2 * PATH_BYTES],
@@ -188,6 +189,7 @@ fn start_with_daemon(thread: &Thread, info: &'static StartInfo) -> i32 {
     PROCESS.slot.store(info.slot, Ordering::Relaxed);
     PROCESS.remote.set(&info.remote_fds, (info.flags & START_HIGH_FDS != 0).then_some(&HIGH));
     calls::signalfd::inherit(thread, info.signalfds);
+    rewrite::note_hint(info.linker);
     thread.tid.set(info.pid);
     calls::cpu_time::inherit(thread, info);
     let path = CStr::from_bytes_until_nul(&info.paths).unwrap_or_default();

@@ -13,13 +13,13 @@ use dunix_guest_abi::settings::{MemoryPolicy, SETTINGS};
 const _: () = {
     assert!(
         size_of::<StartInfo>()
-            == (6 + SIGNALFDS_MAX) * 4 + 8 * (REMOTE_FD_WORDS + 2 + 2 * 18) + 2 * PATH_BYTES
+            == (6 + SIGNALFDS_MAX) * 4 + 8 * (REMOTE_FD_WORDS + 4 + 2 * 18) + 2 * PATH_BYTES
     );
     assert!(size_of::<ChildInfo>() == 2 * 4);
     assert!(
         size_of::<ExecRequest>()
             == (4 + SIGNALFDS_MAX) * 4
-                + 8 * (5 + REMOTE_FD_WORDS + SETTINGS + 3 * 4)
+                + 8 * (5 + REMOTE_FD_WORDS + SETTINGS + 3 * 4 + 2)
                 + size_of::<MemoryPolicy>()
     );
     assert!(size_of::<WaitResult>() == 6 * 4 + 18 * 8);

@@ -183,6 +183,7 @@ fn read_request(
         ignored,
         blocked: request.signals_blocked,
         signalfds: request.signalfds,
+        linker: request.linker,
         users,
     };
     Ok((request, ticket))

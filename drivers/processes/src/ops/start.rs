@@ -168,6 +168,7 @@ impl Node {
             signals_ignored: ticket.ignored.unwrap_or(0),
             signals_blocked: ticket.blocked,
             signalfds: ticket.signalfds,
+            linker: ticket.linker,
             exe_fd,
             remote_fds: bits(&kept),
             used_elsewhere: elsewhere.0,

@@ -25,6 +25,7 @@ const TESTED: Form = Form::Followed(6);
 const DISTANCE_MAX: usize = 16;
 /// Bytes that are looked at together.
 const CHUNK: usize = 64;
+const PAGE: usize = 4096;
 
 /// What is at a site.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -35,9 +36,42 @@ pub enum Known {
     Cpuid(usize),
 }
 
+/// Some pages of a text, counted from its start. Those that are 64 apart have the same bit.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Pages(pub u64);
+
+impl Pages {
+    pub const NONE: Pages = Pages(0);
+    pub const ALL: Pages = Pages(u64::MAX);
+
+    /// Adds the page of the byte `at`.
+    #[must_use]
+    pub fn with(self, at: usize) -> Pages {
+        Pages(self.0 | (1 << (at / PAGE % 64)))
+    }
+
+    fn has(self, at: usize) -> bool {
+        self.with(at) == self
+    }
+}
+
 /// Finds the first site whose instruction lies at or behind `from`; of calls only those whose number `is_hot`.
-pub fn find(text: &[u8], mut from: usize, is_hot: fn(u64) -> bool) -> Option<(usize, Known)> {
+pub fn find(text: &[u8], from: usize, is_hot: fn(u64) -> bool) -> Option<(usize, Known)> {
+    find_in(text, Pages::ALL, from, is_hot)
+}
+
+/// The same in some pages only, and in a few bytes behind each.
+pub fn find_in(
+    text: &[u8],
+    pages: Pages,
+    mut from: usize,
+    is_hot: fn(u64) -> bool,
+) -> Option<(usize, Known)> {
     while from < text.len() {
+        if !pages.has(from) {
+            from = (from + 1).next_multiple_of(PAGE);
+            continue;
+        }
         let chunk = text[from..].first_chunk();
         let end = text.len().min(from + CHUNK);
         let mut escapes = (from..end).filter(|at| text[*at] == ESCAPE);
@@ -98,6 +132,20 @@ mod tests {
             text.extend([0xb8, 1, 0, 0, 0, 0x0f, 0x05, 0x90, 0xb8, 7, 0, 0, 0x80, 0x0f, 0xa2]);
             let (call, cpuid) = (Known::Call(Form::Loaded(1)), Known::Cpuid(5));
             assert_eq!(all(&text), [(shift + 8, call), (shift + 16, cpuid)], "{shift}");
+        }
+    }
+
+    #[test]
+    fn only_the_pages_that_are_named_are_searched() {
+        // Two lie across the ends of their pages.
+        let calls = [100, 2 * PAGE, 5 * PAGE - 1, 70 * PAGE + 100];
+        let mut text = std::vec![0x90; 71 * PAGE];
+        for call in calls {
+            text[call - 5..call + 2].copy_from_slice(&[0xb8, 1, 0, 0, 0, 0x0f, 0x05]);
+        }
+        for call in calls {
+            let next = |from| find_in(&text, Pages::NONE.with(call), from, |_| true).map(|it| it.0);
+            assert_eq!([next(0), next(call + 2)], [Some(call), None]);
         }
     }
 

@@ -373,6 +373,7 @@ fn with_ticket(
         settings: [0; settings::SETTINGS],
         memory_policy: [0; _],
         timers: [[0; 4]; 3],
+        linker: crate::rewrite::hint(),
         signalfds: list_signalfds(
             thread.process().signalfds.all().filter(|fd| stays_open(host::fd_arg(*fd))),
         ),

@@ -22,9 +22,11 @@ use crate::host;
 use crate::process::Lock;
 use crate::thread::Thread;
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use dunix_guest_abi::doorbell::LinkerHint;
 use dunix_guest_abi::layout;
 use dunix_guest_abi::settings::ASK_DENIES_WRITE_EXECUTE;
 use dunix_guest_abi::slot::target;
+use dunix_shim_core::rewrite::known::Pages;
 use dunix_shim_core::rewrite::{CALL_BYTES, LOAD_BYTES, SLOT_BYTES, Site, TAIL_AT, TRAP_AT};
 use dunix_shim_core::signal::SIGILL;
 use patch::Trapped;
@@ -66,10 +68,28 @@ pub(crate) fn expect_threads() {
 /// # Safety
 /// The segment is mapped privately, readable and writable, and nobody executes it yet.
 pub(crate) unsafe fn linker(start: u64, bytes: u64) {
+    // Under the second filter more calls are hot.
+    let key = bytes * 2 + u64::from(crate::filter::is_wide());
+    let [hinted, pages] = hint();
+    let pages = if hinted == key { Pages(pages) } else { Pages::ALL };
     LOCK.acquire();
     // SAFETY: forwarded from the caller. What is not rewritten traps, or asks the processor.
-    let _ = unsafe { patch::rewrite_linker(start..start + bytes) };
+    if let Ok(Pages(found)) = unsafe { patch::rewrite_linker(start..start + bytes, pages) } {
+        note_hint([key, found]);
+    }
     LOCK.release();
+}
+
+/// What tells the last linker from others, and its pages that have sites. Most programs have the same as the one that executes them.
+static HINT: [AtomicU64; 2] = [const { AtomicU64::new(0) }; _];
+
+pub(crate) fn hint() -> LinkerHint {
+    HINT.each_ref().map(|word| word.load(Ordering::Relaxed))
+}
+
+/// Only while an image starts.
+pub(crate) fn note_hint(hint: LinkerHint) {
+    HINT.iter().zip(hint).for_each(|(word, value)| word.store(value, Ordering::Relaxed));
 }
 
 /// Counts a trap; rewrites the site if its page is hot. The context then goes on behind the jump.

@@ -17,7 +17,7 @@ use crate::process::has_daemon;
 use crate::thread::Thread;
 use core::ops::Range;
 use core::sync::atomic::{AtomicU8, AtomicU64, Ordering};
-use dunix_shim_core::rewrite::known::{self, Known};
+use dunix_shim_core::rewrite::known::{self, Known, Pages};
 use dunix_shim_core::rewrite::{
     CALL_BYTES, Form, INVALID, JUMP_BYTES, Jump, Slot, choose, cpuid, jump, stub,
 };
@@ -96,39 +96,43 @@ impl Trapped {
     }
 }
 
-/// Rewrites what is known in a dynamic linker's text, under the lock: its pages that have more than one site, which pay for their copy.
+/// Rewrites what is known in a dynamic linker's text, under the lock: those of `pages` that have more than one site, which pay for their copy.
+/// Returns these.
 ///
 /// # Safety
 /// The text is mapped privately, readable and writable, and nobody executes it yet.
-pub(super) unsafe fn rewrite_linker(text: Range<u64>) -> Result<(), Errno> {
+pub(super) unsafe fn rewrite_linker(text: Range<u64>, pages: Pages) -> Result<Pages, Errno> {
+    let mut found = Pages::NONE;
     let mut slots = Writer::beside_linker()?;
     let page = |(call, _): (u64, Known)| call / PAGE;
     // SAFETY: forwarded from the caller.
     unsafe {
-        let (mut last, mut next) = (None, next_known(text.clone(), text.start));
+        let (mut last, mut next) = (None, next_known(text.clone(), pages, text.start));
         while let Some(site @ (call, known)) = next {
-            next = next_known(text.clone(), call + CALL_BYTES);
-            match known {
-                _ if ![last, next.map(page)].contains(&Some(page(site))) => {}
-                Known::Call(form) => rewrite_call(&mut slots, call, form),
-                Known::Cpuid(lead) if has_daemon() => rewrite_cpuid(&mut slots, call, lead),
-                Known::Cpuid(_) => {}
+            next = next_known(text.clone(), pages, call + CALL_BYTES);
+            if [last, next.map(page)].contains(&Some(page(site))) {
+                found = found.with(host::to_usize(call - text.start));
+                match known {
+                    Known::Call(form) => rewrite_call(&mut slots, call, form),
+                    Known::Cpuid(lead) if has_daemon() => rewrite_cpuid(&mut slots, call, lead),
+                    Known::Cpuid(_) => {}
+                }
             }
             last = Some(page(site));
         }
     }
-    Ok(())
+    Ok(found)
 }
 
-/// The first site of a text at or behind `from`.
+/// The first site in some pages of a text at or behind `from`.
 ///
 /// # Safety
 /// The text is readable.
-unsafe fn next_known(text: Range<u64>, from: u64) -> Option<(u64, Known)> {
+unsafe fn next_known(text: Range<u64>, pages: Pages, from: u64) -> Option<(u64, Known)> {
     let bytes = host::to_usize(text.end - text.start);
     // SAFETY: forwarded from the caller; nothing is written while the slice lives.
     let bytes = unsafe { core::slice::from_raw_parts(text.start as *const u8, bytes) };
-    let (at, known) = known::find(bytes, host::to_usize(from - text.start), is_hot)?;
+    let (at, known) = known::find_in(bytes, pages, host::to_usize(from - text.start), is_hot)?;
     Some((text.start + at as u64, known))
 }
 
@@ -140,7 +144,7 @@ unsafe fn rewrite_known(slots: &mut Writer, text: Range<u64>) {
     let mut from = text.start;
     // SAFETY: forwarded from the caller.
     unsafe {
-        while let Some((call, known)) = next_known(text.clone(), from) {
+        while let Some((call, known)) = next_known(text.clone(), Pages::ALL, from) {
             from = call + CALL_BYTES;
             if let Known::Call(form) = known
                 && !super::is_call(call)
