@@ -168,7 +168,8 @@ impl Node {
             signals_ignored: ticket.ignored.unwrap_or(0),
             signals_blocked: ticket.blocked,
             signalfds: ticket.signalfds,
-            linker: ticket.linker,
+            // Who lacks a program's privileges has no say in how its text is changed.
+            linker: if ticket.shim.is_some() { [0; _] } else { ticket.linker },
             exe_fd,
             remote_fds: bits(&kept),
             used_elsewhere: elsewhere.0,
