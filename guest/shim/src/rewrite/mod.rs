@@ -74,8 +74,10 @@ pub(crate) unsafe fn linker(start: u64, bytes: u64) {
     let pages = if hinted == key { Pages(pages) } else { Pages::ALL };
     LOCK.acquire();
     // SAFETY: forwarded from the caller. What is not rewritten traps, or asks the processor.
-    if let Ok(Pages(found)) = unsafe { patch::rewrite_linker(start..start + bytes, pages) } {
-        note_hint([key, found]);
+    if let Ok(found) = unsafe { patch::rewrite_linker(start..start + bytes, pages) } {
+        // Another linker's hint would keep all later images from finding the rest.
+        let is_complete = pages == Pages::ALL || pages == found;
+        note_hint(if is_complete { [key, found.0] } else { [0; _] });
     }
     LOCK.release();
 }
