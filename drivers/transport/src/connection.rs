@@ -10,7 +10,7 @@ use crate::{
 };
 use bytes::{BufMut, Bytes, BytesMut};
 use dunix_linux::socket_options::{least_round_trip, pace_if_far};
-use dunix_wire::frame::Kind;
+use dunix_wire::frame::{Kind, STREAM_CHUNK_BYTES_MAX};
 use std::{
     io::{self, BufRead, ErrorKind, IoSlice, Write},
     os::fd::AsFd,
@@ -23,10 +23,10 @@ use tokio::{
     net::TcpStream,
 };
 
-/// Bytes of records that are asked of the socket at once.
-const TLS_READ_BYTES: usize = 256 << 10;
-/// Bytes of records that may wait for the socket.
-const TLS_BUFFER_BYTES: usize = 256 << 10;
+/// Bytes of text whose records may wait for the socket. A record more than a full body: its header is not to take a write of its own.
+const TLS_BUFFER_BYTES: usize = STREAM_CHUNK_BYTES_MAX + (16 << 10);
+/// Bytes of records that are asked of the socket at once: all of such a write.
+const TLS_READ_BYTES: usize = TLS_BUFFER_BYTES + (4 << 10);
 /// Bytes of plain text that are asked of the socket at once. A body that lacks more is read where it belongs, without a copy.
 const PLAIN_READ_BYTES: usize = 16 << 10;
 
