@@ -22,7 +22,7 @@ mod run;
 pub(crate) use backlog::Batch;
 pub(crate) use data::Referred;
 pub(crate) use prefetched::KEPT_FOR;
-pub(crate) use run::{PIECE_BYTES, Piece};
+pub(crate) use run::Piece;
 
 use crate::{held::changes, mapped::is_written_back};
 use backlog::Backlog;

@@ -7,12 +7,12 @@
 //! Invariant: no more is asked for ahead than half of what was read in a row.
 
 use bytes::Bytes;
+use dunix_wire::files::PAYLOAD_BYTES_MAX;
 use std::{collections::VecDeque, ops::Range};
 use tokio::sync::watch;
 
-/// What one call asks for.
-pub(crate) const PIECE_BYTES: u32 = 512 << 10;
-const PIECE: u64 = PIECE_BYTES as u64;
+/// What one call asks for, about.
+const PIECE: u64 = 512 << 10;
 /// Other calls wait behind them.
 const AHEAD_MAX: u64 = 4 * PIECE;
 
@@ -24,15 +24,16 @@ pub(super) struct Run {
     pieces: VecDeque<Piece>,
 }
 
-/// [`PIECE_BYTES`] of a file, or fewer up to its end.
+/// So many bytes of a file, or fewer up to its end.
 #[derive(Clone)]
 pub(crate) struct Piece {
     offset: u64,
+    bytes: u32,
     data: watch::Receiver<Option<Bytes>>,
 }
 
-/// The piece that is to be asked for at this offset. If it is dropped, its readers ask for themselves.
-pub(crate) type Order = (u64, watch::Sender<Option<Bytes>>);
+/// Offset and size of a piece that is to be asked for. If it is dropped, its readers ask for themselves.
+pub(crate) type Order = (u64, u32, watch::Sender<Option<Bytes>>);
 
 impl Run {
     /// Takes notice of a read. Returns the pieces that have something of it, and which further ones of a file of this size are wanted now.
@@ -50,23 +51,31 @@ impl Run {
         let mut orders = Vec::new();
         loop {
             let offset = self.pieces.back().map_or(wanted.end, Piece::end);
-            if offset >= size || offset - wanted.end + PIECE > ahead {
+            let lead = offset - wanted.end;
+            let bytes = piece_bytes(wanted.end - wanted.start, lead);
+            if offset >= size || lead + u64::from(bytes) > ahead {
                 return (pieces, orders);
             }
             let (order, data) = watch::channel(None);
-            self.pieces.push_back(Piece { offset, data });
-            orders.push((offset, order));
+            self.pieces.push_back(Piece { offset, bytes, data });
+            orders.push((offset, bytes, order));
         }
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.pieces.len() * PIECE_BYTES as usize
+        self.pieces.iter().map(|piece| piece.bytes as usize).sum()
     }
+}
+
+/// The size of a piece that begins so far behind a read. It ends where a later one of that size will: one across two pieces takes a copy.
+fn piece_bytes(read: u64, lead: u64) -> u32 {
+    let read = read.clamp(1, PAYLOAD_BYTES_MAX as u64);
+    u32::try_from(PIECE.next_multiple_of(read) - lead % read).expect("no more than a payload")
 }
 
 impl Piece {
     fn end(&self) -> u64 {
-        self.offset.saturating_add(PIECE)
+        self.offset.saturating_add(self.bytes.into())
     }
 
     /// Waits for the bytes of a read, or those up to the file's end. `None`: not all come.
@@ -77,7 +86,7 @@ impl Piece {
             let from = usize::try_from(offset.checked_sub(piece.offset)?).ok()?.min(data.len());
             let part = data.slice(from..data.len().min(from + size as usize - joined.len()));
             joined = if joined.is_empty() { part } else { [joined, part].concat().into() };
-            if joined.len() == size as usize || data.len() < PIECE_BYTES as usize {
+            if joined.len() == size as usize || data.len() < piece.bytes as usize {
                 return Some(joined);
             }
             offset = piece.end();
@@ -89,6 +98,20 @@ impl Piece {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn pieces_come_to_end_where_reads_do() {
+        let (mut run, mut offset) = (Run::default(), 0_u64);
+        for size in [128_u64 << 10, 1 << 20, 100_000, 512 << 10, 768 << 10] {
+            let settled = offset + 2 * AHEAD_MAX;
+            while offset < settled + AHEAD_MAX {
+                let (pieces, orders) = run.read(offset..offset + size, u64::MAX);
+                assert!(offset < settled || pieces.len() == 1, "{size} at {offset}");
+                assert!(orders.iter().all(|order| order.1 as usize <= PAYLOAD_BYTES_MAX));
+                offset += size;
+            }
+        }
+    }
 
     #[tokio::test]
     async fn reads_of_any_size_are_answered_from_pieces_that_are_asked_for_once() {
@@ -102,19 +125,16 @@ mod tests {
             for offset in (0..file.len() as u64).step_by(size as usize) {
                 let (pieces, orders) =
                     run.read(offset..offset + u64::from(size), file.len() as u64);
-                for (at, order) in orders {
-                    ordered += part(at, PIECE_BYTES).len();
-                    order.send_replace(Some(part(at, PIECE_BYTES)));
+                for (at, bytes, order) in orders {
+                    ordered += part(at, bytes).len();
+                    order.send_replace(Some(part(at, bytes)));
                 }
                 match Piece::join(pieces, offset, size).await {
                     Some(data) => assert!(data == part(offset, size), "{size} at {offset}"),
-                    None => asked += size as usize,
+                    None => asked += u64::from(size),
                 }
             }
-            assert!(
-                asked < 3 * PIECE_BYTES as usize && ordered < file.len(),
-                "{size}: {asked}, {ordered}"
-            );
+            assert!(asked < 3 * PIECE && ordered < file.len(), "{size}: {asked}, {ordered}");
             assert_eq!(run.bytes(), 0);
         }
     }

@@ -2,7 +2,7 @@
 
 use super::{Mount, telling::answer_of};
 use crate::{
-    delegated::{Delegated, KEPT_FOR, PIECE_BYTES, Piece},
+    delegated::{Delegated, KEPT_FOR, Piece},
     prefetch::is_soon_listed,
 };
 use bytes::Bytes;
@@ -63,10 +63,10 @@ impl Mount {
             ((held.opens.is_shared(ino) || delegated.has(ino)) && !delegated.is_written(ino))
                 .then(|| delegated.prefetched.read_ahead(ino, wanted, attr.size))
         })?;
-        for (offset, order) in orders {
+        for (offset, size, order) in orders {
             let mount = Arc::clone(self);
             self.files.0.runtime.spawn_eagerly(async move {
-                let read = FileRequest::Read { ino, offset, size: PIECE_BYTES };
+                let read = FileRequest::Read { ino, offset, size };
                 if let Ok((FileAnswer { result: Ok(_), drop_pages: None, .. }, data)) =
                     mount.ask_there(&read, &[]).await
                 {
