@@ -6,7 +6,7 @@ use crate::{
     host::{date, errno},
 };
 use dunix_ids::{Ino, NodeId};
-use dunix_linux::fault;
+use dunix_linux::{fault, unzeroed};
 use dunix_volume::{Access, Appended, Changed, tree::New};
 use dunix_wire::files::{
     Attr, Errno, FileReply, FileRequest, Kind, OWN_HANDLE, OpenMode, PAYLOAD_BYTES_MAX, SetAttr,
@@ -15,7 +15,7 @@ use rustix::{
     fs::{AtFlags, FallocateFlags, SeekFrom, StatxFlags, statx},
     io::ReadWriteFlags,
 };
-use std::{fs::File, io::IoSlice, io::IoSliceMut, os::unix::fs::FileExt, sync::Arc};
+use std::{fs::File, io::IoSlice, os::fd::AsFd, os::unix::fs::FileExt, sync::Arc};
 
 /// Copying more than this at once would let the asker wait for too long.
 pub(super) const COPY_BYTES_MAX: u64 = 8 << 20;
@@ -313,44 +313,20 @@ impl Ask<'_> {
 
 /// Reads `size` bytes, or fewer up to the end of the file.
 pub(super) fn read(file: &File, offset: u64, size: usize, effort: Effort) -> Result<Vec<u8>, Fail> {
-    let mut data = vec![0; size];
-    if effort == Effort::Prompt {
-        let bytes = read_cached(file, &mut data, offset)?;
-        data.truncate(bytes);
-        return Ok(data);
-    }
-    let mut filled = 0;
-    while filled < size {
-        let at = offset.checked_add(filled as u64).ok_or(Errno::EINVAL)?;
-        match file.read_at(&mut data[filled..], at) {
+    let is_prompt = effort == Effort::Prompt;
+    let flags = if is_prompt { ReadWriteFlags::NOWAIT } else { ReadWriteFlags::empty() };
+    let mut data: Vec<u8> = Vec::new();
+    while data.len() < size {
+        let at = offset.saturating_add(data.len() as u64);
+        match unzeroed::read_at(file.as_fd(), at, size - data.len(), flags, &mut data) {
             Ok(0) => break,
-            Ok(bytes) => filled += bytes,
-            Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(crate::host::io_errno(&error).into()),
+            // The host has not all of it in memory.
+            Err(_) if is_prompt => return Err(Fail::Deferred),
+            Ok(_) | Err(rustix::io::Errno::INTR) => {}
+            Err(error) => return Err(errno(error).into()),
         }
     }
-    data.truncate(filled);
     Ok(data)
-}
-
-/// Reads what the host has in memory; if that is not all, it has to be asked for elsewhere.
-fn read_cached(file: &File, data: &mut [u8], offset: u64) -> Result<usize, Fail> {
-    let wanted = data.len();
-    let buffers = &mut [IoSliceMut::new(data)];
-    match rustix::io::preadv2(file, buffers, offset, ReadWriteFlags::NOWAIT) {
-        // A short answer may be the end of the file, which the next read tells without waiting.
-        Ok(bytes) if bytes == wanted => Ok(bytes),
-        Ok(bytes) => {
-            let mut beyond = [0];
-            let at = offset.saturating_add(bytes as u64);
-            let buffers = &mut [IoSliceMut::new(&mut beyond)];
-            match rustix::io::preadv2(file, buffers, at, ReadWriteFlags::NOWAIT) {
-                Ok(0) => Ok(bytes),
-                _ => Err(Fail::Deferred),
-            }
-        }
-        Err(_) => Err(Fail::Deferred),
-    }
 }
 
 /// Asks for no times: NFS would write the file back for them, and others would date the next write anew.
