@@ -25,7 +25,7 @@ impl Files {
         self,
         opening: Opening,
         question: Question,
-        done: impl FnOnce(FileAnswer, &[u8]) + Send + 'static,
+        done: impl FnOnce(FileAnswer, Vec<u8>) + Send + 'static,
     ) {
         let Some(authority) = &self.0.authority else { return };
         let mut asked = JoinSet::new();
@@ -38,7 +38,7 @@ impl Files {
         }
         let is_leased = authority.leases().against(question.from, opening).next().is_some();
         if is_leased {
-            return done(FileAnswer::of(Err(Errno::EAGAIN)), &[]);
+            return done(FileAnswer::of(Err(Errno::EAGAIN)), Vec::new());
         }
         self.ask_authority(question, done);
     }

@@ -309,7 +309,7 @@ impl Files {
         self.0.mount.get()?.upgrade()
     }
 
-    /// Handles a call of a peer and answers it, now or later.
+    /// Handles a call of a peer and answers it, now or later, with a header and a payload.
     ///
     /// # Errors
     /// The bytes are none.
@@ -317,7 +317,7 @@ impl Files {
         &self,
         from: NodeId,
         body: Bytes,
-        reply: impl FnOnce(Vec<u8>) + Send + 'static,
+        reply: impl FnOnce(Vec<u8>, Vec<u8>) + Send + 'static,
     ) -> Result<(), Malformed> {
         let in_time = |reply| self.clone().in_time(from, Instant::now() + REQUEST_DEADLINE, reply);
         match unpack::<FileCall>(&body) {
@@ -338,7 +338,7 @@ impl Files {
             }
             Ok((FileCall::ClaimDirectory(offer), _)) => {
                 let answer = self.clone().hand_over(from, offer);
-                self.0.runtime.spawn(async move { to_peer(reply)(answer.await, &[]) });
+                self.0.runtime.spawn(async move { to_peer(reply)(answer.await, Vec::new()) });
             }
             Ok((FileCall::Prefetch(guesses), _)) if guesses.len() <= GUESSES_MAX => {
                 self.prefetch(from, guesses, in_time(reply));
@@ -346,6 +346,23 @@ impl Files {
             Ok((FileCall::Quotas(change), _)) => {
                 self.have_done(move |authority| authority.quotas.answer(change), to_peer(reply));
             }
+            call => {
+                return self
+                    .handle_plain(from, call, &body, move |header| reply(header, Vec::new()));
+            }
+        }
+        Ok(())
+    }
+
+    /// The same of calls whose answers never have a payload.
+    fn handle_plain(
+        &self,
+        from: NodeId,
+        call: Result<(FileCall, usize), Malformed>,
+        body: &[u8],
+        reply: impl FnOnce(Vec<u8>) + Send + 'static,
+    ) -> Result<(), Malformed> {
+        match call {
             Ok((FileCall::Recall(recalls), _)) if self.is_authority(from) => {
                 let files = self.clone();
                 self.0.runtime.spawn(async move {
@@ -411,7 +428,7 @@ impl Files {
             }
             // Dropping the reply tells the peer that there is no answer.
             _ => {
-                dunix_wire::decode_start::<FileCall>(&body)?;
+                dunix_wire::decode_start::<FileCall>(body)?;
                 tracing::warn!(%from, "a call about files is refused");
             }
         }
@@ -645,7 +662,7 @@ impl Handler for Files {
     }
 
     fn handle_call(&self, from: NodeId, body: Bytes, reply: Responder) -> Result<(), Malformed> {
-        self.handle(from, body, |answer| reply.send(answer))
+        self.handle(from, body, |header, payload| reply.send_parts(header.into(), payload.into()))
     }
 
     fn handle_stream(&self, _: NodeId, _: Bytes, _: MeshStream) -> Result<(), Malformed> {

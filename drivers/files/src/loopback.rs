@@ -85,10 +85,11 @@ impl Link for NodeLink {
         Box::pin(async move {
             self.nodes.calls.fetch_add(1, Ordering::Relaxed);
             let (answer, answered) = oneshot::channel();
-            let handled = self.nodes.node(to)?.handle(self.me, Bytes::from(body), |body| {
-                // Nobody waits any more if the deadline has passed.
-                let _ = answer.send(Bytes::from(body));
-            });
+            let handled =
+                self.nodes.node(to)?.handle(self.me, Bytes::from(body), |header, payload| {
+                    // Nobody waits any more if the deadline has passed.
+                    let _ = answer.send(Bytes::from([header, payload].concat()));
+                });
             handled.map_err(|_| MeshError::Broken(to))?;
             match tokio::time::timeout(deadline, answered).await {
                 Ok(Ok(body)) => Ok(body),

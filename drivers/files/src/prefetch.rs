@@ -43,7 +43,7 @@ impl Files {
         &self,
         from: NodeId,
         guesses: Vec<Guess>,
-        done: impl FnOnce(FileAnswer, &[u8]) + Send + 'static,
+        done: impl FnOnce(FileAnswer, Vec<u8>) + Send + 'static,
     ) {
         let files = self.clone();
         let work = move |authority: &Served| {

@@ -48,10 +48,10 @@ impl Files {
     pub(crate) fn ask_authority(
         &self,
         question: Question,
-        done: impl FnOnce(FileAnswer, &[u8]) + Send + 'static,
+        done: impl FnOnce(FileAnswer, Vec<u8>) + Send + 'static,
     ) {
         let Some(authority) = &self.0.authority else {
-            return done(FileAnswer::of(Err(Errno::EIO)), &[]);
+            return done(FileAnswer::of(Err(Errno::EIO)), Vec::new());
         };
         let Question { from, request, payload, .. } = &question;
         if !self.is_settled(*from, request) {
@@ -70,12 +70,12 @@ impl Files {
     pub(crate) fn ask_settled(
         &self,
         question: Question,
-        done: impl FnOnce(FileAnswer, &[u8]) + Send + 'static,
+        done: impl FnOnce(FileAnswer, Vec<u8>) + Send + 'static,
     ) {
         let files = self.clone();
         self.0.runtime.spawn(async move {
             if files.changes_running(&question.request).await {
-                return done(FileAnswer::of(Err(Errno::ETXTBSY)), &[]);
+                return done(FileAnswer::of(Err(Errno::ETXTBSY)), Vec::new());
             }
             let closed = files.settle(question.from, &question.request).await;
             let next = files.clone();
@@ -88,7 +88,7 @@ impl Files {
     pub(crate) fn ask_patiently(
         &self,
         question: Question,
-        done: impl FnOnce(FileAnswer, &[u8]) + Send + 'static,
+        done: impl FnOnce(FileAnswer, Vec<u8>) + Send + 'static,
     ) {
         let files = self.clone();
         self.0.runtime.spawn_blocking(move || files.ask_now(Closed::default(), question, done));
@@ -99,7 +99,7 @@ impl Files {
         &self,
         closed: Closed,
         question: Question,
-        done: impl FnOnce(FileAnswer, &[u8]) + Send + 'static,
+        done: impl FnOnce(FileAnswer, Vec<u8>) + Send + 'static,
     ) {
         let Some(authority) = &self.0.authority else { return };
         let Question { from, once, request, payload } = question;
@@ -108,10 +108,10 @@ impl Files {
             _ => Ok(()),
         };
         if self.0.watches.is_found_watched(&request) {
-            return done(FileAnswer::of(Ok(FileReply::Bytes)), &[]);
+            return done(FileAnswer::of(Ok(FileReply::Bytes)), Vec::new());
         }
         if let Some(path) = asked_for_path(&request).and_then(|dir| authority.store.path(dir)) {
-            return done(FileAnswer::of(Ok(FileReply::Bytes)), &path);
+            return done(FileAnswer::of(Ok(FileReply::Bytes)), path);
         }
         let draft = self.draft(authority.store.as_ref(), from, &request);
         // Before the read: a mapping that ends meanwhile recalls no other pages, one that begins all.
@@ -160,7 +160,7 @@ impl Files {
             Err(Again::Closed(ino, lease)) => {
                 let files = self.clone();
                 self.0.runtime.spawn(async move {
-                    done(files.lease_when_closed(from, ino, lease).await, &[]);
+                    done(files.lease_when_closed(from, ino, lease).await, Vec::new());
                 });
             }
             // It takes whatever time it needs.
@@ -175,7 +175,7 @@ impl Files {
         (once, changes): (Once, Vec<Change>),
         then: Option<FileRequest>,
         mut payload: Bytes,
-        done: impl FnOnce(FileAnswer, &[u8]) + Send + 'static,
+        done: impl FnOnce(FileAnswer, Vec<u8>) + Send + 'static,
     ) {
         let files = self.clone();
         self.0.runtime.spawn_blocking(move || {
@@ -230,15 +230,15 @@ impl Files {
         self,
         from: NodeId,
         due: Instant,
-        reply: impl FnOnce(Vec<u8>) + Send + 'static,
-    ) -> impl FnOnce(FileAnswer, &[u8]) + Send + 'static {
-        move |answer: FileAnswer, payload: &[u8]| match &answer.result {
+        reply: impl FnOnce(Vec<u8>, Vec<u8>) + Send + 'static,
+    ) -> impl FnOnce(FileAnswer, Vec<u8>) + Send + 'static {
+        move |answer: FileAnswer, payload: Vec<u8>| match &answer.result {
             Ok(late) if Instant::now() >= due && !late.handles().is_empty() => {
                 let handles = late.handles();
                 self.0.runtime.clone().spawn_blocking(move || {
                     handles.into_iter().for_each(|handle| self.release_at_authority(from, handle));
                     // An asker that was held up itself may still hear it.
-                    to_peer(reply)(FileAnswer::of(Err(Errno::EIO)), &[]);
+                    to_peer(reply)(FileAnswer::of(Err(Errno::EIO)), Vec::new());
                 });
             }
             _ => {
@@ -252,7 +252,7 @@ impl Files {
     pub(crate) fn have_done(
         &self,
         work: impl FnOnce(&Served) -> Outcome + Send + 'static,
-        done: impl FnOnce(FileAnswer, &[u8]) + Send + 'static,
+        done: impl FnOnce(FileAnswer, Vec<u8>) + Send + 'static,
     ) {
         let files = self.clone();
         self.0.runtime.spawn_blocking(move || {
@@ -276,7 +276,7 @@ impl Files {
         closed: Closed,
         ends: Vec<(NodeId, Recall)>,
         outcome: Outcome,
-        done: impl FnOnce(FileAnswer, &[u8]) + Send + 'static,
+        done: impl FnOnce(FileAnswer, Vec<u8>) + Send + 'static,
     ) {
         if ends.is_empty() {
             drop(closed);
@@ -294,20 +294,20 @@ impl Files {
     pub(crate) fn conclude(
         &self,
         outcome: Outcome,
-        done: impl FnOnce(FileAnswer, &[u8]) + Send + 'static,
+        done: impl FnOnce(FileAnswer, Vec<u8>) + Send + 'static,
     ) {
         let Outcome { answer, payload, recalls, at_once } = outcome;
         if recalls.is_empty() {
-            return done(answer, &payload);
+            return done(answer, payload);
         }
         let files = self.clone();
         if at_once {
-            done(answer, &payload);
+            done(answer, payload);
             self.0.runtime.spawn(async move { files.recall(recalls).await });
         } else {
             self.0.runtime.spawn(async move {
                 files.recall(recalls).await;
-                done(answer, &payload);
+                done(answer, payload);
             });
         }
     }
@@ -359,8 +359,10 @@ impl Files {
 }
 
 /// Returns what sends an answer to another node.
-pub(crate) fn to_peer(reply: impl FnOnce(Vec<u8>) + Send) -> impl FnOnce(FileAnswer, &[u8]) + Send {
-    |answer, payload| reply(pack(&FileAnswer { now: Some(host::now()), ..answer }, payload))
+pub(crate) fn to_peer(
+    reply: impl FnOnce(Vec<u8>, Vec<u8>) + Send,
+) -> impl FnOnce(FileAnswer, Vec<u8>) + Send {
+    |answer, payload| reply(pack(&FileAnswer { now: Some(host::now()), ..answer }, &[]), payload)
 }
 
 #[cfg(test)]
@@ -375,7 +377,7 @@ mod tests {
 
     async fn ask(files: &Files, request: FileRequest, due: Instant) -> Result<FileReply, Errno> {
         let (reply, replied) = tokio::sync::oneshot::channel::<Vec<u8>>();
-        let done = files.clone().in_time(ASKER, due, move |body| reply.send(body).unwrap());
+        let done = files.clone().in_time(ASKER, due, move |body, _| reply.send(body).unwrap());
         let question = Question { from: ASKER, once: None, request, payload: Bytes::new() };
         files.ask_authority(question, done);
         let body = replied.await.unwrap();

@@ -158,7 +158,7 @@ impl Files {
         &self,
         from: NodeId,
         read: StraightRead,
-        done: impl FnOnce(FileAnswer, &[u8]) + Send + 'static,
+        done: impl FnOnce(FileAnswer, Vec<u8>) + Send + 'static,
     ) {
         let StraightRead { ino, offset, size, engine } = read;
         let request = FileRequest::Read { ino, offset, size };
@@ -174,7 +174,7 @@ impl Files {
             if let Some(whereabouts) = authority.store.whereabouts(ino, &engine)
                 && whereabouts.size.saturating_sub(offset) >= u64::from(BYTES_MIN)
             {
-                return done(FileAnswer::of(Ok(FileReply::There(whereabouts))), &[]);
+                return done(FileAnswer::of(Ok(FileReply::There(whereabouts))), Vec::new());
             }
             files.ask_authority(question, done);
         });

@@ -365,8 +365,8 @@ impl Handler for Volumes {
             reply.send(NOT_NOW.to_vec());
             return Ok(());
         }
-        files.handle(from, body, move |answer| {
-            reply.send(answer);
+        files.handle(from, body, move |header, payload| {
+            reply.send_parts(header.into(), payload.into());
             drop(admitted);
         })
     }

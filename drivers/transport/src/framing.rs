@@ -11,8 +11,8 @@ use std::{
     io::{self, IoSlice},
 };
 
-/// Pieces (a header or a body each) written in one go.
-const PIECES_MAX: usize = 128;
+/// Frames written in one go.
+const FRAMES_MAX: usize = 64;
 
 /// The frames being written; the first may be partly written.
 #[derive(Default)]
@@ -56,18 +56,13 @@ impl FrameWriter {
                 .frames
                 .iter()
                 .skip(1)
-                .take(PIECES_MAX / 2)
+                .take(FRAMES_MAX - 1)
                 .map(|f| f.header.encode())
                 .collect();
-            let mut pieces = Vec::with_capacity(PIECES_MAX);
-            pieces.push(IoSlice::new(&self.header));
-            pieces.push(IoSlice::new(&self.frames[0].body));
-            for (header, frame) in headers.iter().zip(self.frames.iter().skip(1)) {
-                if pieces.len() >= PIECES_MAX {
-                    break;
-                }
-                pieces.push(IoSlice::new(header));
-                pieces.push(IoSlice::new(&frame.body));
+            let mut pieces = Vec::with_capacity(3 * (1 + headers.len()));
+            let all = std::iter::once(&self.header[..]).chain(headers.iter().map(|it| &it[..]));
+            for (header, frame) in all.zip(&self.frames) {
+                pieces.extend([header, &frame.body[..], &frame.rest[..]].map(IoSlice::new));
             }
             let count = write(&pieces)?;
             if count == 0 {
@@ -81,14 +76,13 @@ impl FrameWriter {
 
     fn advance(&mut self, mut count: usize) {
         while let Some(frame) = self.frames.front_mut() {
-            let of_header = count.min(self.header.len());
-            self.header.advance(of_header);
-            count -= of_header;
-            let of_body = count.min(frame.body.len());
-            frame.body.advance(of_body);
-            count -= of_body;
-            if !self.header.is_empty() || !frame.body.is_empty() {
-                return;
+            for part in [&mut self.header, &mut frame.body, &mut frame.rest] {
+                let written = count.min(part.len());
+                part.advance(written);
+                count -= written;
+                if !part.is_empty() {
+                    return;
+                }
             }
             self.frames.pop_front();
             self.begin();
@@ -244,6 +238,26 @@ mod tests {
                 prop_assert_eq!(header.length as usize, body.len());
                 prop_assert!(body.len() <= header.kind.body_bytes_max());
             }
+        }
+    }
+
+    #[test]
+    fn a_body_in_parts_comes_as_one() {
+        for most in 1..60_usize {
+            let mut writer = FrameWriter::default();
+            for parts in [["ab", "cde"], ["", "abcde"], ["abcde", ""]] {
+                let topic = Some(dunix_wire::Topic::Files);
+                writer.add(Frame::of_parts(Kind::Reply, topic, 1, parts.map(Bytes::from)));
+            }
+            let mut reader = FrameReader::new(Frames::default());
+            let written = writer.write_with(|pieces| {
+                let bytes: Vec<u8> =
+                    pieces.iter().flat_map(|it| it.iter().copied()).take(most).collect();
+                reader.take(&bytes).expect("well formed");
+                Ok(bytes.len())
+            });
+            assert!(written.unwrap() && reader.sink.0.len() == 3);
+            assert!(reader.sink.0.iter().all(|frame| frame.1 == b"abcde".as_slice()));
         }
     }
 

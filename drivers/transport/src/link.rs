@@ -176,7 +176,12 @@ impl Link {
     /// Opens a stream.
     pub(crate) fn open_stream(&self, topic: Topic, header: Bytes) -> Result<MeshStream, MeshError> {
         let cell = self.streams.open(topic)?;
-        let frame = self.frame_for(&cause::current(), (Kind::StreamOpen, topic), cell.id(), header);
+        let frame = self.frame_for(
+            &cause::current(),
+            (Kind::StreamOpen, topic),
+            cell.id(),
+            [header, Bytes::new()],
+        );
         let stream = MeshStream::new(cell);
         let pushed = self.outbox(Lane::Streams).push_always(frame);
         pushed.map_err(|refused| self.error_of(refused))?;
@@ -194,7 +199,7 @@ impl Link {
             return Err(MeshError::TooLong(body.len()));
         }
         let bytes = body.len();
-        let frame = self.frame_for(&cause::current(), (kind, topic), id, body);
+        let frame = self.frame_for(&cause::current(), (kind, topic), id, [body, Bytes::new()]);
         let pushed = self.outbox(Lane::of_topic(topic)).push_within(frame, limit);
         pushed.map_err(|refused| self.error_of(refused))?;
         self.counters.count_message_sent(topic, bytes);
@@ -202,13 +207,20 @@ impl Link {
     }
 
     /// Makes a frame that is sent for the system call of a span, if it is of one.
-    fn frame_for(&self, span: &Span, (kind, topic): (Kind, Topic), id: u64, body: Bytes) -> Frame {
+    fn frame_for(
+        &self,
+        span: &Span,
+        (kind, topic): (Kind, Topic),
+        id: u64,
+        body: [Bytes; 2],
+    ) -> Frame {
+        let frame = Frame::of_parts(kind, Some(topic), id, body);
         let cause = Cause::of(span);
         if cause.is_some() {
-            let (to, bytes) = (self.peer.node, body.len());
+            let (to, bytes) = (self.peer.node, frame.header.length);
             tracing::debug!(target: cause::TARGET, parent: span, %to, ?topic, ?kind, bytes, "says");
         }
-        Frame { cause, ..Frame::new(kind, Some(topic), id, body) }
+        Frame { cause, ..frame }
     }
 
     fn error_of(&self, refused: Refused) -> MeshError {
@@ -448,17 +460,24 @@ impl Responder {
     }
 
     /// As [`Responder::send`], without a copy of bytes that are shared already.
-    pub fn send_bytes(mut self, body: Bytes) {
-        if body.len() > MESSAGE_BYTES_MAX {
-            tracing::error!(bytes = body.len(), "an answer is too long");
+    pub fn send_bytes(self, body: Bytes) {
+        self.send_parts(body, Bytes::new());
+    }
+
+    /// The same of an answer in two parts, which comes as one.
+    pub fn send_parts(mut self, body: Bytes, rest: Bytes) {
+        let bytes = body.len() + rest.len();
+        if bytes > MESSAGE_BYTES_MAX {
+            tracing::error!(bytes, "an answer is too long");
             return;
         }
         match self.way.take() {
             Some(Way::Remote { link, topic, id, span }) => {
-                answer(&link, &span, (Kind::Reply, topic), id, body)
+                answer(&link, &span, (Kind::Reply, topic), id, [body, rest])
             }
             Some(Way::Local { sender, .. }) => {
-                let _ = sender.send(Ok(body));
+                let whole = if rest.is_empty() { body } else { Bytes::from([body, rest].concat()) };
+                let _ = sender.send(Ok(whole));
             }
             None => {}
         }
@@ -469,7 +488,7 @@ impl Drop for Responder {
     fn drop(&mut self) {
         match self.way.take() {
             Some(Way::Remote { link, topic, id, span }) => {
-                answer(&link, &span, (Kind::Unanswered, topic), id, Bytes::new());
+                answer(&link, &span, (Kind::Unanswered, topic), id, Default::default());
             }
             Some(Way::Local { own, sender }) => {
                 let _ = sender.send(Err(MeshError::Unanswered(own)));
@@ -481,10 +500,10 @@ impl Drop for Responder {
 
 /// If the link is gone, so is whoever waits for the answer. Answers are never refused for lack of
 /// room: they are bounded by the calls that the peer may have under way.
-fn answer(link: &Weak<Link>, span: &Span, (kind, topic): (Kind, Topic), id: u64, body: Bytes) {
+fn answer(link: &Weak<Link>, span: &Span, (kind, topic): (Kind, Topic), id: u64, body: [Bytes; 2]) {
     let Some(link) = link.upgrade() else { return };
     // Before the caller can have it. One for a link that has just closed counts as lost on its way.
-    link.counters.count_message_sent(topic, body.len());
+    link.counters.count_message_sent(topic, body[0].len() + body[1].len());
     let frame = link.frame_for(span, (kind, topic), id, body);
     let _ = link.outbox(Lane::of_topic(topic)).push_always(frame);
 }

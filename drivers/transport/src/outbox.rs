@@ -26,6 +26,8 @@ const LITTLE_ANSWER_BYTES_MAX: usize = 132 << 10;
 pub(crate) struct Frame {
     pub(crate) header: Header,
     pub(crate) body: Bytes,
+    /// More of the body, which lies elsewhere.
+    pub(crate) rest: Bytes,
     /// Is told in a frame right before it.
     pub(crate) cause: Option<Cause>,
 }
@@ -33,9 +35,20 @@ pub(crate) struct Frame {
 impl Frame {
     /// The body must be within the kind's limit.
     pub(crate) fn new(kind: Kind, topic: Option<Topic>, id: u64, body: Bytes) -> Frame {
-        let length = u32::try_from(body.len()).unwrap_or(u32::MAX);
-        debug_assert!(body.len() <= kind.body_bytes_max(), "a body beyond its limit");
-        Frame { header: Header { kind, topic, length, id }, body, cause: None }
+        Frame::of_parts(kind, topic, id, [body, Bytes::new()])
+    }
+
+    /// The same of a body in two parts.
+    pub(crate) fn of_parts(
+        kind: Kind,
+        topic: Option<Topic>,
+        id: u64,
+        [body, rest]: [Bytes; 2],
+    ) -> Frame {
+        let bytes = body.len() + rest.len();
+        let length = u32::try_from(bytes).unwrap_or(u32::MAX);
+        debug_assert!(bytes <= kind.body_bytes_max(), "a body beyond its limit");
+        Frame { header: Header { kind, topic, length, id }, body, rest, cause: None }
     }
 }
 
@@ -96,7 +109,7 @@ impl Outbox {
         }
         let before = state.bytes;
         for frame in frames {
-            let bytes = state.bytes + frame.body.len();
+            let bytes = state.bytes + frame.header.length as usize;
             if bytes > limit {
                 return Err(Refused::Full);
             }

@@ -98,7 +98,7 @@ impl Errand {
             .map(|authority| authority.answer(me, &request, payload, Effort::Prompt));
         match quick {
             Some(Ok(outcome)) => {
-                let done = ending(visit, move |answer, data| self.finish(answer, data));
+                let done = ending(visit, move |answer, data| self.finish(answer, &data));
                 files.conclude(outcome, done);
             }
             _ => {

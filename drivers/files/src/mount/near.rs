@@ -63,9 +63,9 @@ impl Errand {
 /// Ends a visit before its answer is passed on: that may wait for pages whose requests are at the door.
 pub(super) fn ending(
     visit: Option<Visit>,
-    done: impl FnOnce(FileAnswer, &[u8]) + Send + 'static,
-) -> impl FnOnce(FileAnswer, &[u8]) + Send + 'static {
-    move |mut answer: FileAnswer, payload: &[u8]| {
+    done: impl FnOnce(FileAnswer, Vec<u8>) + Send + 'static,
+) -> impl FnOnce(FileAnswer, Vec<u8>) + Send + 'static {
+    move |mut answer: FileAnswer, payload: Vec<u8>| {
         if let Some(visit) = visit {
             answer.seen = visit.authority.sightings(&answer);
             visit.mount.keep_for_successor([&visit.request], visit.asked, &mut answer);

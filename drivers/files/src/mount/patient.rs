@@ -25,13 +25,13 @@ pub(super) struct Patient {
 
 impl Errand {
     /// Returns what passes the authority's answer on, unless that is late.
-    pub(super) fn in_time(self) -> impl FnOnce(FileAnswer, &[u8]) + Send + 'static {
+    pub(super) fn in_time(self) -> impl FnOnce(FileAnswer, Vec<u8>) + Send + 'static {
         let (mount, changed) = (Arc::clone(&self.mount), self.changed);
         let number = mount.wait_for(self);
-        move |answer, payload| {
+        move |answer, payload: Vec<u8>| {
             let waiting = mount.patient().errands.remove(&number);
             match waiting {
-                Some((_, errand)) => errand.finish(answer, payload),
+                Some((_, errand)) => errand.finish(answer, &payload),
                 None => mount.too_late(&answer, changed),
             }
         }
