@@ -55,10 +55,17 @@ pub fn parse(path: &[u8], own_pid: u32) -> Option<ProcPath<'_>> {
     }
 }
 
+/// Whether a path that begins like this may be below `/proc`. A prefix of `/` doubles the slash.
+#[must_use]
+#[inline]
+pub fn may_begin_proc(start: [u8; 6]) -> bool {
+    matches!(&start, b"/proc/" | b"//proc")
+}
+
 /// Makes one slash of each `//` and `/./` in a path below `/proc`.
 #[must_use]
 pub fn tidy(path: &mut [u8]) -> &[u8] {
-    if !path.starts_with(b"/proc/") {
+    if !path.starts_with(b"/proc/") && !path.starts_with(b"//proc/") {
         return path;
     }
     let mut used = 0;

@@ -85,7 +85,7 @@ pub(crate) fn try_handle(
     let (at, _) = path_argument(number, args)?;
     // Most paths are neither below /proc nor the terminal: a look at the first bytes tells.
     match guest::read::<[u8; 6]>(GuestAddr(args[at])) {
-        Ok(start) if start == *b"/proc/" => {}
+        Ok(start) if proc_path::may_begin_proc(start) => {}
         Ok(start) if start.starts_with(b"/dev/") && has_daemon() => {}
         Ok(start) => {
             let mut room = [0; FOLDER_BYTES];
@@ -355,7 +355,7 @@ pub(crate) fn is_plain(number: u64, args: [u64; 6]) -> bool {
     let Some((at, _)) = path_argument(number, args) else { return false };
     match guest::read::<[u8; 6]>(GuestAddr(args[at])) {
         Ok(start) => {
-            start != *b"/proc/"
+            !proc_path::may_begin_proc(start)
                 && !start.starts_with(b"/dev/")
                 && (start[0] == b'/' || !memory_names::is_near())
                 && special_folder(start, args, at, &mut [0; FOLDER_BYTES]).is_none()

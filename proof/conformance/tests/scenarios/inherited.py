@@ -128,7 +128,7 @@ def own_ways():
     """path_resolution(7): all ways to a file of proc(5) lead to the same text."""
     move()
     folder = os.open('/proc/thread-self', os.O_RDONLY)
-    for path in 'stat', '/proc/self//stat', '/proc/./self/././stat', f'/proc/{os.getpid()}//stat':
+    for path in 'stat', '//proc/self/stat', '/proc/self//stat', '/proc/./self/././stat', f'/proc/{os.getpid()}//stat':
         print(int(os.read(os.open(path, os.O_RDONLY, dir_fd=folder), 99).split()[0]) == os.getpid())
     print(os.readlink('/proc/self//exe') == os.readlink('/proc/self/exe'))
 
