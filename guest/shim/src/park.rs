@@ -52,6 +52,7 @@ fn while_asked(thread: &Thread, mask: SigSet) {
         }
         let record = describe(thread);
         let (policy, persona) = (Policy::own(), personality(ONLY_ASK));
+        let resets_on_fork = scheduler() & SCHED_RESET_ON_FORK != 0;
         let is_first = thread.tid.get() == thread.process().pid();
         if is_first {
             FIRST.begin();
@@ -68,10 +69,32 @@ fn while_asked(thread: &Thread, mask: SigSet) {
         if personality(ONLY_ASK) != persona {
             personality(persona);
         }
+        if resets_on_fork {
+            reset_on_fork();
+        }
         spread::note_all(thread.process());
         PARKS.fetch_add(1, Ordering::Relaxed);
         if is_first { FIRST.end(mask) } else { FIRST.give_way(thread) }
     }
+}
+
+/// A flag of a thread's scheduling policy (sched(7)). The daemon sets the policy without it.
+const SCHED_RESET_ON_FORK: u64 = 0x4000_0000;
+
+/// The calling thread's scheduling policy, with that flag.
+fn scheduler() -> u64 {
+    // SAFETY: only asks.
+    unsafe { host::call(nr::SCHED_GETSCHEDULER, [0; 6]) }.unwrap_or(0)
+}
+
+/// Gives it that flag, which takes no right.
+fn reset_on_fork() {
+    let mut priority = 0_u32;
+    let (policy, at) = (scheduler() | SCHED_RESET_ON_FORK, &raw mut priority as u64);
+    // SAFETY: writes `struct sched_param`, which is the priority alone.
+    let _ = unsafe { host::call(nr::SCHED_GETPARAM, [0, at, 0, 0, 0, 0]) };
+    // SAFETY: reads it.
+    let _ = unsafe { host::call(nr::SCHED_SETSCHEDULER, [0, policy, at, 0, 0, 0]) };
 }
 
 /// What personality(2) takes for no change.

@@ -7,7 +7,7 @@ use crate::{Errno, Result, check, plain_calls};
 const WHO_PROCESS: i64 = 1;
 
 /// Sets its scheduling policy, and the priority of those that have one (sched_setscheduler(2)).
-pub fn set_policy(policy: u8, priority: u8) -> Result<()> {
+pub fn set_policy(policy: u32, priority: u8) -> Result<()> {
     let priority = libc::c_int::from(priority);
     // SAFETY: `struct sched_param` is the priority alone, and is read only.
     let set = unsafe {
@@ -25,7 +25,7 @@ pub fn set_idle() -> Result<()> {
     let attributes: [u64; 6] = [48, 0, nice, SLICE_NS, 0, 0];
     // SAFETY: the kernel reads as many bytes as the first field says.
     check(unsafe { libc::syscall(libc::SYS_sched_setattr, 0, attributes.as_ptr(), 0) })?;
-    set_policy(u8::try_from(libc::SCHED_IDLE).map_err(|_| Errno::INVAL)?, 0)
+    set_policy(libc::SCHED_IDLE.cast_unsigned(), 0)
 }
 
 /// Sets the processors that it may use, a bit each (sched_setaffinity(2)).
@@ -42,6 +42,12 @@ pub fn set_io_priority(priority: u16) -> Result<()> {
     // SAFETY: takes numbers only.
     check(unsafe { libc::syscall(libc::SYS_ioprio_set, WHO_PROCESS, 0, i64::from(priority)) })
         .map(drop)
+}
+
+/// Returns the scheduling policy of a thread, with `SCHED_RESET_ON_FORK` (sched_getscheduler(2)).
+pub fn policy_of(thread: u32) -> Result<u32> {
+    let (policy, _) = ask(thread, libc::SYS_sched_getscheduler, [0; plain_calls::ARGUMENTS])?;
+    u32::try_from(policy).map_err(|_| Errno::INVAL)
 }
 
 /// Returns the priority of a thread at disks (ioprio_get(2)).
@@ -93,11 +99,12 @@ mod tests {
 
     #[test]
     fn a_thread_is_treated_as_it_says() {
-        const BATCH: u8 = 3;
+        const BATCH: u32 = 3;
         let best_effort_lowest = 2 << 13 | 7;
         set_policy(BATCH, 0).unwrap();
         set_io_priority(best_effort_lowest).unwrap();
         let own = rustix::thread::gettid().as_raw_nonzero().get().cast_unsigned();
+        assert_eq!(policy_of(own), Ok(BATCH));
         assert_eq!(io_priority_of(own), Ok(best_effort_lowest));
         assert_eq!(set_processors(&[0; 8]), Err(Errno::INVAL));
         let all = processors_of(0).unwrap();

@@ -78,8 +78,8 @@ pub struct ExecImage {
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Treatment {
     pub nice: i8,
-    /// `SCHED_*` (sched(7)), and the priority of those that have one.
-    pub policy: u8,
+    /// `SCHED_*` (sched(7)) with `SCHED_RESET_ON_FORK`, and the priority of those that have one.
+    pub policy: u32,
     pub priority: u8,
     /// Processors that it may use, a bit each; empty: all that its node gives.
     pub processors: Vec<u8>,

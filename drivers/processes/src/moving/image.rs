@@ -424,7 +424,7 @@ pub(crate) fn treatment_of(host_pid: u32) -> Treatment {
     let nice = stat_field(&stat, 19).and_then(|field| i8::try_from(field).ok());
     Treatment {
         nice: nice.unwrap_or(0),
-        policy: small(41).unwrap_or(0),
+        policy: treatment::policy_of(host_pid).unwrap_or(0),
         priority: small(40).unwrap_or(0),
         processors: chosen_processors(host_pid, &treatment::processors_of(0)),
         io_priority: treatment::io_priority_of(host_pid).unwrap_or(0),

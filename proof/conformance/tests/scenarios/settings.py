@@ -149,6 +149,7 @@ KEPT_BY_EXEC = {
     'write and execute': prctl((65, 1), (66,)),
     'merging': prctl((67, 1), (68,)),
     'memory policy': (lambda: call(SET_MEMPOLICY, INTERLEAVE, struct.pack('Q', 1), 65), memory_policy),
+    'reset on fork': (lambda: os.sched_setscheduler(0, os.SCHED_BATCH | os.SCHED_RESET_ON_FORK, os.sched_param(0)), lambda: os.sched_getscheduler(0)),
     'alarm': timer(signal.ITIMER_REAL),
     'expired': (expire, lambda: [signal.sigtimedwait([signal.SIGALRM], 5) is not None for _ in range(3)]),
     'profiling': timer(signal.ITIMER_PROF),
