@@ -109,13 +109,18 @@ pub(crate) fn at_host(thread: &Thread, clock: u32) -> Result<(u64, Time), Errno>
     if !is_one(clock) || !has_daemon() {
         return Ok((clock.into(), Time::ZERO));
     }
+    Ok((to_host_clock(thread, clock)?, elsewhere(thread, clock)))
+}
+
+/// What other nodes have counted on a clock of CPU time.
+pub(super) fn elsewhere(thread: &Thread, clock: u32) -> Time {
     let nanos = match u64::from(clock) {
         CLOCK_PROCESS => thread.process().spent.before()[0],
         CLOCK_THREAD => thread.spent.before()[0],
         _ => spent_by(thread, subject(thread, clock), clock & PER_THREAD != 0),
     };
     let [seconds, nanos] = [nanos / NSEC_PER_SEC, nanos % NSEC_PER_SEC].map(u64::cast_signed);
-    Ok((to_host_clock(thread, clock)?, Time { seconds, nanos }))
+    Time { seconds, nanos }
 }
 
 /// What a clock shows to the guest.
@@ -237,12 +242,20 @@ fn to_host_clock(thread: &Thread, clock: u32) -> Result<u64, Errno> {
 
 /// The host's clock for a timer. That of the calling thread gets its number, which alone tells a move whose it is.
 pub(super) fn clock_of_timer(thread: &Thread, clock: u32) -> Result<u64, Errno> {
+    match numbered(thread, clock, host::gettid) {
+        Some(clock) => Ok(clock.into()),
+        None => to_host_clock(thread, clock),
+    }
+}
+
+/// A clock of whichever thread calls, as that of the thread with a number; `None` for other clocks.
+pub(super) fn numbered(thread: &Thread, clock: u32, id: impl FnOnce() -> u32) -> Option<u32> {
     let kind = match clock {
         _ if u64::from(clock) == CLOCK_THREAD => PER_THREAD | EXACT,
         _ if subject(thread, clock) == 0 && clock & PER_THREAD != 0 => kind(clock),
-        _ => return to_host_clock(thread, clock),
+        _ => return None,
     };
-    Ok(u64::from(!host::gettid() << KIND_BITS | kind))
+    Some(!id() << KIND_BITS | kind)
 }
 
 /// What was used elsewhere by a thread of this process, or the process itself.

@@ -9,6 +9,7 @@ mod by_name;
 mod clone3;
 pub(crate) mod copy;
 pub(crate) mod cpu_time;
+mod cpu_timer;
 mod cut;
 pub(crate) mod descriptor;
 mod device;
@@ -382,7 +383,7 @@ fn with_daemon(thread: &Thread, context: &Context, number: u64, args: [u64; 6]) 
             return Some(mount::handle(thread, context, number, args));
         }
         nr::TIMER_SETTIME | nr::TIMER_GETOVERRUN => {
-            return Some(overrun::handle(number, args).into());
+            return Some(overrun::handle(thread, number, args).into());
         }
         nr::IO_SETUP => return Some(aio::setup(args).into()),
         nr::IO_DESTROY => return Some(aio::destroy(args).into()),

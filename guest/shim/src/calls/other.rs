@@ -2,7 +2,7 @@
 //! kernel knows its own, and what the caller may do.
 
 use super::remote::{self, Attempt};
-use super::{Answer, group, lease, overrun};
+use super::{Answer, cpu_timer, group, lease, overrun};
 use crate::arch::frame::Context;
 use crate::arch::gadget::NOT_BEGUN;
 use crate::doorbell::ring;
@@ -204,11 +204,14 @@ fn timer_create(thread: &Thread, mut args: [u64; 6]) -> Result<u64, Errno> {
         event[THREAD_AT] = host::uint_arg(host);
         args[1] = event.as_ptr() as u64;
     }
-    args[0] = super::cpu_time::clock_of_timer(thread, host::uint_arg(args[0]))?;
+    let clock = host::uint_arg(args[0]);
+    args[0] = super::cpu_time::clock_of_timer(thread, clock)?;
     // SAFETY: reads the structure, writes the guest's timer id.
     let result = unsafe { host::call(nr::TIMER_CREATE, args) }?;
+    let timer = guest::read::<u32>(GuestAddr(args[2]))?;
     // Its parent may have had one of this number.
-    overrun::note(guest::read::<u32>(GuestAddr(args[2]))?, 0);
+    overrun::note(timer, 0);
+    cpu_timer::note(thread, timer, clock);
     Ok(result)
 }
 

@@ -1,8 +1,10 @@
 //! timer_getoverrun(2). A move sets each timer anew, whereby the kernel forgets the count of its last signal, and no call gives that back. So it
 //! is noted here when the guest takes the signal.
 
+use super::cpu_timer;
 use crate::arch::frame::SigInfo;
 use crate::host;
+use crate::thread::Thread;
 use core::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use dunix_shim_core::{Errno, nr};
 
@@ -16,9 +18,13 @@ const TIMERS_MAX: usize = 64;
 static COUNTS: [AtomicU64; TIMERS_MAX] = [const { AtomicU64::new(0) }; TIMERS_MAX];
 
 /// Answers timer_getoverrun(2) or timer_settime(2).
-pub(super) fn handle(number: u64, args: [u64; 6]) -> Result<u64, Errno> {
+pub(super) fn handle(thread: &Thread, number: u64, mut args: [u64; 6]) -> Result<u64, Errno> {
     let timer = host::uint_arg(args[0]);
-    // SAFETY: the guest's own call; it does not wait.
+    let setting = if number == nr::TIMER_SETTIME { cpu_timer::setting(thread, args) } else { None };
+    if let Some(setting) = &setting {
+        args[2] = setting.as_ptr() as u64;
+    }
+    // SAFETY: the guest's own call, its setting perhaps in the shim's memory; it does not wait.
     let result = unsafe { host::call(number, args) }?;
     if number == nr::TIMER_SETTIME {
         note(timer, 0);

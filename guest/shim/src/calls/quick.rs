@@ -141,8 +141,8 @@ pub(crate) const fn rule(number: u64) -> Option<Rule> {
             true => cpu_time::getrusage(thread, args).into(),
             false => Quick::Pass,
         },
-        nr::TIMER_SETTIME | nr::TIMER_GETOVERRUN => |_, number, args| match has_daemon() {
-            true => overrun::handle(number, args).into(),
+        nr::TIMER_SETTIME | nr::TIMER_GETOVERRUN => |thread, number, args| match has_daemon() {
+            true => overrun::handle(thread, number, args).into(),
             false => Quick::Pass,
         },
         nr::RSEQ => |thread, _, args| super::rseq(thread, args).into(),

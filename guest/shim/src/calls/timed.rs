@@ -21,7 +21,7 @@ use dunix_shim_core::time::Time;
 use dunix_shim_core::{Errno, nr};
 
 const SIGSET_BYTES: u64 = 8;
-const TIMER_ABSTIME: u64 = 1;
+pub(super) const TIMER_ABSTIME: u64 = 1;
 const CLOCK_TAI: u64 = 11;
 /// Size of an `fd_set` (select(2)); longer sets are not looked at before the wait.
 const SET_BYTES: usize = 128;

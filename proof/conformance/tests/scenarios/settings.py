@@ -4,7 +4,7 @@ from nodes import IS_FABRIC, move, next_node
 LIBC = ctypes.CDLL(None, use_errno=True)
 LIBC.syscall.restype = ctypes.c_long
 WRITE, STAT, MMAP, MSYNC, MADVISE, MLOCKALL, MUNLOCKALL, PRCTL = 1, 4, 9, 26, 28, 151, 152, 157
-TIMER_CREATE, TIMER_SETTIME, PKEY_MPROTECT, PKEY_ALLOC, PKEY_FREE = 222, 223, 329, 330, 331
+TIMER_CREATE, TIMER_SETTIME, TIMER_GETTIME, PKEY_MPROTECT, PKEY_ALLOC, PKEY_FREE = 222, 223, 224, 329, 330, 331
 SET_MEMPOLICY, GET_MEMPOLICY, INTERLEAVE = 238, 239, 3
 PAGE, REAL_TIME, SAMPLED_CLOCK = 4096, 40, -8
 
@@ -102,6 +102,21 @@ def wait_for_counts():
     compute_until(42)
     return early, sorted(map(int, signal.sigpending())), 0.8 <= time.process_time(), time.process_time() < 1.25
 
+CPU_CLOCKS = [time.CLOCK_PROCESS_CPUTIME_ID, time.CLOCK_THREAD_CPUTIME_ID]
+def make_timers():
+    signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGALRM])
+    KEPT['timers'] = [ctypes.c_int() for _ in CPU_CLOCKS]
+    for clock, timer in zip(CPU_CLOCKS, KEPT['timers']): call(TIMER_CREATE, clock, 0, ctypes.byref(timer))
+    compute_for(0.1)
+
+def set_instants():
+    """One to come, one that is past, and none."""
+    def left(timer, instant):
+        call(TIMER_SETTIME, timer.value, 1, struct.pack('4q', 0, 0, *divmod(instant, 10**9)))
+        call(TIMER_GETTIME, timer.value, setting := (ctypes.c_long * 4)())
+        return 8 < setting[2] + setting[3] / 1e9 < 9.05, signal.sigtimedwait([signal.SIGALRM], 5 if instant == 1000 else 0) is not None
+    return [left(timer, instant) for clock, timer in zip(CPU_CLOCKS, KEPT['timers']) for instant in (time.clock_gettime_ns(clock) + 9 * 10**9, 1000, 0)]
+
 def used_by_both_clocks():
     """A kernel holds the limit against its samples, which on a busy machine are far from what its scheduler counts."""
     return time.clock_gettime(SAMPLED_CLOCK), time.process_time()
@@ -164,6 +179,7 @@ KEPT_BY_MOVES = {
     'guarded': (lambda: call(MADVISE, MEMORY + PAGE, PAGE, 102), lambda: [is_read(MEMORY + page * PAGE) for page in range(3)]),
     'keys': (give_keys, look_at_keys),
     'counted': (count_all, wait_for_counts),
+    'instants': (make_timers, set_instants),
     'limited': (limit, meet_limit),
     'used': (use, lambda: [now >= then for now, then in zip(resource.getrusage(resource.RUSAGE_SELF), KEPT['used'])]),
     'addressed': (connect, lambda: (KEPT['client'].sendto(b'x', ('127.0.0.1', 9)), KEPT['client'].recv(9))),
