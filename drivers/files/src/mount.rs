@@ -437,9 +437,7 @@ impl Volume for Mount {
                     // A recall that has begun before may have told an end by now.
                     self.held().sizes.note_binding(ino, attr.size, true);
                 }
-                if self.held().sizes.may_be_undone(ino, attr.size, Instant::now()) {
-                    reply.keep_no_attr();
-                }
+                self.heed_emptying(&mut self.held().sizes, &attr, &mut reply);
                 let lease = Lease { attr: true, entry: false };
                 return reply.send(Ok(FileReply::Attr(attr, lease)), &[]);
             }

@@ -219,6 +219,10 @@ impl Reporter {
         self.watched().directories.iter().copied().collect()
     }
 
+    pub(crate) fn is_thread(&self, thread: u32) -> bool {
+        thread != 0 && thread == self.thread.load(Ordering::Relaxed)
+    }
+
     /// What this thread of the host is told; `None`: what everybody is.
     pub(crate) fn answer(
         &self,
@@ -226,7 +230,7 @@ impl Reporter {
         request: &FileRequest,
         mount: &Mount,
     ) -> Option<Instead> {
-        if thread != self.thread.load(Ordering::Relaxed) || thread == 0 {
+        if !self.is_thread(thread) {
             return None;
         }
         let now = self.now();

@@ -4,7 +4,7 @@
 //! Nobody learns of that. So before such an answer about a *disputed* file, one that was recalled lately, a [doubt](Doubt) is seen to.
 //!
 //! An open with `O_TRUNC` empties a file twice: with the answer, and when it has got the inode's lock, without a word and without doubting the attributes
-//! that have come in between (`fuse_do_setattr`). So those are not to be kept.
+//! that have come in between (`fuse_do_setattr`). The [reporter](crate::reporter) may have that lock for long: so those of its files are not to be kept.
 //!
 //! Invariant: the kernel's size is within `bytes_min..=bytes_max`, unless it takes in two things at once. What it may ignore only widens them.
 //! Bounds: one entry for each inode that the kernel has.
@@ -39,8 +39,10 @@ struct Size {
     lessons: u32,
     /// The most that it has heard of since it last asked for a binding answer, which it does for one at a time.
     bytes_since: u64,
-    /// Until when an open may empty it again, and whose that is if there is only one.
-    emptying: Option<(Instant, Option<u32>)>,
+    /// When an open with `O_TRUNC` was last answered.
+    emptied: Option<Instant>,
+    /// The reporter has asked about it.
+    is_reported: bool,
 }
 
 impl Size {
@@ -87,22 +89,14 @@ impl Sizes {
         self.0.get(&ino).map_or(bytes, |size| bytes.max(size.bytes_since))
     }
 
-    /// Whether an open may yet empty a file after the kernel has taken this size.
+    /// Whether an open that waits for the reporter may yet empty a file after the kernel has taken this size.
     pub(crate) fn may_be_undone(&self, ino: Ino, bytes: u64, now: Instant) -> bool {
-        let emptying = self.0.get(&ino).and_then(|size| size.emptying);
-        bytes > 0 && emptying.is_some_and(|(until, _)| now < until)
+        let size = self.0.get(&ino).filter(|size| size.is_reported && bytes > 0);
+        size.and_then(|size| size.emptied).is_some_and(|at| now < at + OPENED_WITHIN)
     }
 
-    /// A thread's request has had an effect. An earlier open of that thread has returned, then.
-    pub(crate) fn note_asker(&mut self, ino: Ino, effect: Effect, thread: u32, now: Instant) {
-        let Some(size) = self.0.get_mut(&ino) else { return };
-        let others = size.emptying.filter(|&(until, whose)| now < until && whose != Some(thread));
-        size.emptying = match effect {
-            Effect::Empties => Some((now + OPENED_WITHIN, others.is_none().then_some(thread))),
-            Effect::Lengthens(_) => others,
-            // It may have been read ahead before the open.
-            Effect::Reads { .. } => return,
-        };
+    pub(crate) fn note_reported(&mut self, ino: Ino) {
+        self.0.entry(ino).and_modify(|size| size.is_reported = true);
     }
 
     /// The kernel asks for attributes. Returns [`Sizes::bytes_max`].
@@ -185,7 +179,10 @@ impl Sizes {
                 size.bytes_min = size.bytes_min.min(offset.saturating_add(bytes_read));
             }
             Effect::Reads { .. } => {}
-            Effect::Empties => self.note_binding(ino, 0, recalled),
+            Effect::Empties => {
+                size.emptied = Some(Instant::now());
+                self.note_binding(ino, 0, recalled);
+            }
         }
     }
 
@@ -306,17 +303,13 @@ mod tests {
     }
 
     #[test]
-    fn no_size_is_kept_until_all_who_empty_a_file_have_returned() {
+    fn an_emptied_file_keeps_its_size_unless_it_is_reported() {
         let (mut sizes, now) = (disputed(&[5]), Instant::now());
-        let (open, write) = (Effect::Empties, Effect::Lengthens(3));
-        let steps = [(open, 1), (write, 2), (write, 1), (open, 1), (open, 2), (write, 2)];
-        let doubts = steps.map(|(effect, thread)| {
-            sizes.note_asker(FILE, effect, thread, now);
-            sizes.may_be_undone(FILE, 3, now)
-        });
-        assert_eq!(doubts, [true, true, false, true, true, true]);
-        assert!(!sizes.may_be_undone(FILE, 0, now));
-        assert!(!sizes.may_be_undone(FILE, 3, now + OPENED_WITHIN));
+        sizes.note_effect(FILE, Effect::Empties, 0, false);
+        assert!(!sizes.may_be_undone(FILE, 3, now), "nobody watches");
+        sizes.note_reported(FILE);
+        assert_eq!([0, 3].map(|bytes| sizes.may_be_undone(FILE, bytes, now)), [false, true]);
+        assert!(!sizes.may_be_undone(FILE, 3, Instant::now() + OPENED_WITHIN));
     }
 
     #[test]

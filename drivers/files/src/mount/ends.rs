@@ -7,7 +7,10 @@
 //! That thread is free again when the fill has its answer.
 
 use super::{LOOK_EVERY, Mount};
-use crate::{RECALL_DEADLINE, held::Held, host, sizes::Doubt};
+use crate::{
+    RECALL_DEADLINE, held::Held, host,
+    sizes::{Doubt, Sizes},
+};
 use dunix_fuse::{Caches, Reply};
 use dunix_ids::Ino;
 use dunix_wire::files::{Attr, Recall};
@@ -32,6 +35,16 @@ impl Mount {
     /// Only for who [wants nothing else](Reply::is_for_size): the rest of an answer is ignored once the doubt is seen to, the mode too.
     pub(super) fn doubt_size(&self, reply: &Reply, attr: &Attr, before: u64) -> Option<Doubt> {
         self.held().sizes.doubt(attr.ino, attr.size, before).filter(|_| reply.is_for_size())
+    }
+
+    /// Has the kernel not keep a size that [may be undone](Sizes::may_be_undone).
+    pub(super) fn heed_emptying(&self, sizes: &mut Sizes, attr: &Attr, reply: &mut Reply) {
+        if self.reporter.is_thread(reply.asker()) {
+            sizes.note_reported(attr.ino);
+        }
+        if sizes.may_be_undone(attr.ino, attr.size, Instant::now()) {
+            reply.keep_no_attr();
+        }
     }
 
     /// Sees to it that the kernel has the size in an answer, or a later one.

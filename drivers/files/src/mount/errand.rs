@@ -24,7 +24,7 @@ use dunix_wire::files::{
 };
 use std::{
     sync::{Arc, PoisonError, atomic::Ordering},
-    time::{Duration, Instant},
+    time::Duration,
 };
 use tracing::Instrument;
 
@@ -325,7 +325,6 @@ impl Errand {
             let held = &mut *self.mount.held();
             if let Some((ino, effect)) = self.effect {
                 held.sizes.note_effect(ino, effect, payload.len() as u64, recalled);
-                held.sizes.note_asker(ino, effect, self.reply.asker(), Instant::now());
             }
             if let (FileReply::Attr(attr, _), true) = (&mut *reply, self.reply.is_binding()) {
                 if recalled && !self.cuts {
@@ -333,10 +332,8 @@ impl Errand {
                 }
                 held.sizes.note_binding(attr.ino, attr.size, recalled);
             }
-            if let FileReply::Attr(attr, _) | FileReply::Entry(attr, _) = &*reply
-                && held.sizes.may_be_undone(attr.ino, attr.size, Instant::now())
-            {
-                self.reply.keep_no_attr();
+            if let FileReply::Attr(attr, _) | FileReply::Entry(attr, _) = &*reply {
+                self.mount.heed_emptying(&mut held.sizes, attr, &mut self.reply);
             }
             if let (FileReply::Done, Some(leaving)) = (&*reply, self.leaving) {
                 held.note_leaving(&leaving);
@@ -544,6 +541,7 @@ mod tests {
     use super::*;
     use crate::loopback::Loopback;
     use dunix_ids::{NodeId, VolumeId};
+    use std::time::Instant;
 
     #[tokio::test]
     async fn what_is_opened_for_nobody_is_not_reclaimed() {
