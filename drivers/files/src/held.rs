@@ -37,8 +37,8 @@ pub(crate) struct Held {
     pub(crate) sightings: Sightings,
     /// Files that were mapped for writing, some of which are open still.
     mapped: HashSet<Ino>,
-    /// That of them whose dates the [reporter](crate::reporter) is setting: the answer would undo an end that is told meanwhile.
-    pub(crate) dating: Option<Ino>,
+    /// The file whose dates the [reporter](crate::reporter) is setting, and its thread: the answer would undo an end that is told meanwhile.
+    pub(crate) dating: Option<(Ino, u32)>,
     /// Files of which it has just filled pages that another node may store to.
     pub(crate) fleeting: HashSet<Ino>,
     /// Directories whose listing it may keep.
@@ -188,15 +188,6 @@ impl Held {
             self.mapped = self.mapped().into_iter().collect();
         }
         self.mapped.insert(ino);
-    }
-
-    pub(crate) fn note_dating(&mut self, ino: Ino) {
-        self.dating = self.mapped.get(&ino).copied();
-    }
-
-    /// Whether a thread of this daemon is having the kernel take a file's size.
-    pub(crate) fn is_taking_size(&self, ino: Ino) -> bool {
-        self.sizes.is_being_taught(ino) || self.dating == Some(ino)
     }
 
     /// The files that may be mapped for writing.

@@ -200,7 +200,7 @@ impl Mount {
     fn forget_inode(&self, ino: Ino, recall: Recall) {
         let lent = self.held().note_recall(ino);
         self.give_back_open(ino);
-        self.wait_for_lessons(ino);
+        self.wait_for_size(ino, recall);
         let unborn_until = lent.map_or_else(Instant::now, |lent| lent.at + UNBORN);
         let patience = unborn_until.min(Instant::now() + BIRTH_WITHIN);
         while !self.drop_inode(recall) && Instant::now() < patience {

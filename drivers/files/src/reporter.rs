@@ -8,7 +8,7 @@
 //!                                                     kernel: make it       ─► told of the real one ─► IN_CREATE
 //! ```
 //! The kernel keeps no name that this thread is told. But it takes sizes, and drops what mappings have stored beyond them: so a file that is made is a
-//! stand-in, an open one that is removed is described as it is now, and recalls of a mapped one wait while its dates are set.
+//! stand-in, an open one that is removed is described as it is now, and no end of a mapped one is told while its dates are set.
 //!
 //! The thread has no descriptors of this process, so that these are closed, and the
 //! kernel answers it, when the process is killed; what needs some is done by another thread, which hands it the news one by one.
@@ -263,7 +263,7 @@ impl Reporter {
                 _,
             ) => Instead::Answer(Ok(FileReply::Done)),
             (FileRequest::Setattr { ino, .. }, _) => {
-                mount.held().note_dating(*ino);
+                mount.held().dating = Some((*ino, thread));
                 Instead::Ask(FileRequest::Getattr { ino: *ino })
             }
             // No open has this number.
@@ -324,7 +324,7 @@ fn report_all(
             .send(news)
             .map_or_else(|_| ended(), |()| answers.recv().unwrap_or_else(|_| ended()));
         *mount.reporter.now() = None;
-        mount.end_dating();
+        mount.held().dating = None;
         if let Err(error) = reported {
             // It may have been undone meanwhile.
             tracing::debug!(%error, "no watcher hears of something");

@@ -75,16 +75,17 @@ impl Mount {
         .await;
     }
 
-    /// The [reporter](crate::reporter) is done with a file, whose dates it may have set.
-    pub(crate) fn end_dating(&self) {
-        if self.held().dating.take().is_some() {
-            self.lesson_ended.notify_all();
+    /// Holds a recall back while a thread of this daemon has the kernel take the file's size.
+    pub(super) fn wait_for_size(&self, ino: Ino, recall: Recall) {
+        let (due, is_end) = (Instant::now() + RECALLS_WAIT, matches!(recall, Recall::End(..)));
+        let dating = || self.held().dating.filter(|&(dated, _)| is_end && dated == ino);
+        // Who sleeps for a page has set the size, and the page may be waiting for this. No event tells of that sleep.
+        while dating().is_some_and(|(_, thread)| !host::waits_for_page(thread)) && Instant::now() < due {
+            std::thread::sleep(LOOK_EVERY);
         }
-    }
-
-    pub(super) fn wait_for_lessons(&self, ino: Ino) {
-        let is_taking = |held: &mut Held| held.is_taking_size(ino);
-        drop(self.lesson_ended.wait_timeout_while(self.held(), RECALLS_WAIT, is_taking));
+        let left = due.saturating_duration_since(Instant::now());
+        let is_being_taught = |held: &mut Held| held.sizes.is_being_taught(ino);
+        drop(self.lesson_ended.wait_timeout_while(self.held(), left, is_being_taught));
     }
 
     /// Does what the kernel does when it takes a greater size from an answer, and waits for pages as that does.
