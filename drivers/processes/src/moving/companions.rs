@@ -25,8 +25,12 @@ impl Node {
             Company::Sharers | Company::Few => Vec::new(),
         };
         let all = [pids, &descendants].concat();
-        // What the fabric moves by itself it has weighed without those of its sets.
-        let sharers = self.linked_to(&all, known, !wish.if_welcome).await?;
+        // One that had no sharers while it ran, and has no child, does not stand still for another look at all processes.
+        let is_single = !known.is_empty()
+            && pids.len() == 1
+            && self.look(|state| state.descendants_of(pids).is_empty());
+        // What the fabric moves for load it has weighed without those of its sets.
+        let sharers = self.linked_to(&all, known, !wish.if_welcome && !is_single).await?;
         Ok([descendants, sharers].concat())
     }
 }

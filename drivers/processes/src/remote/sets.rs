@@ -13,6 +13,8 @@ use dunix_wire::processes::image::{DescriptorKind, EpollMember};
 use std::collections::BTreeSet;
 use std::os::fd::OwnedFd;
 
+const SET: &[u8] = b"anon_inode:[eventpoll]";
+
 /// A descriptor, by the host's number of its process and its own.
 type Holder = (u32, i32);
 
@@ -33,12 +35,15 @@ impl Capture {
             return Err(refusal());
         }
         let members = fdinfo::epoll_members(info).ok_or(Errno::PROTO)?;
-        let members: Vec<EpollMember> = members.into_iter().map(|(member, _)| member).collect();
-        for other in sets_of(objects.host_pids.iter().copied())? {
-            if kcmp::same_description_of((self.host_pid, number), other)?
+        let mut sets = self.holders().of_link(SET).ok_or_else(refusal)?.to_vec();
+        sets.sort_unstable();
+        for other in sets {
+            if objects.host_pids.contains(&other.0)
+                && kcmp::same_description_of((self.host_pid, number), other)?
                 && can_fill(other, &members)?
             {
-                let members = if other.0 == self.host_pid { members } else { Vec::new() };
+                let its = if other.0 == self.host_pid { members } else { Vec::new() };
+                let members = its.into_iter().map(|(member, _)| member).collect();
                 let description = Some(objects.description_of(fd)?);
                 return Ok(DescriptorKind::Epoll { flags, members, description });
             }
@@ -71,24 +76,24 @@ fn sets_of(host_pids: impl Iterator<Item = u32>) -> Result<Vec<Holder>, Errno> {
     let mut sets = Vec::new();
     for pid in host_pids {
         let links = host::descriptor_links(pid)?.into_iter();
-        let its = links.filter(|(_, link)| link == b"anon_inode:[eventpoll]");
+        let its = links.filter(|(_, link)| link == SET);
         sets.extend(its.map(|(number, _)| (pid, number)));
     }
     Ok(sets)
 }
 
 /// Each sharer asks this by itself, and all have to agree: so a doubt is an error.
-fn can_fill((pid, set): Holder, members: &[EpollMember]) -> Result<bool, Errno> {
+fn can_fill((pid, set): Holder, members: &[(EpollMember, u64)]) -> Result<bool, Errno> {
     let mut numbers = BTreeSet::new();
-    for &EpollMember { fd, .. } in members {
-        let has_it = match kcmp::is_watched_by(pid, set, fd, 0) {
-            Err(Errno::BADF | Errno::NOENT) => false,
-            has_it => has_it?,
+    for &(EpollMember { fd, .. }, inode) in members {
+        let link = match host::link(pid, &format!("fd/{fd}")) {
+            Err(Errno::NOENT) => return Ok(false),
+            link => link?,
         };
-        if !has_it
-            || !numbers.insert(fd)
-            || host::link(pid, &format!("fd/{fd}"))? == b"anon_inode:[signalfd]"
-        {
+        // A socket has one description. To ask the kernel takes a walk through the set each time.
+        let has_it =
+            link == format!("socket:[{inode}]").as_bytes() || kcmp::is_watched_by(pid, set, fd, 0)?;
+        if !has_it || !numbers.insert(fd) || link == b"anon_inode:[signalfd]" {
             return Ok(false);
         }
     }

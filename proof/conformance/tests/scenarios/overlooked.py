@@ -277,7 +277,7 @@ def mistaken():
 
 def inherited_set():
     """epoll(7): parent and child have one set after either has moved, also if one of them lacks a member."""
-    watching, (told, tell), pipes = select.epoll(), os.pipe(), [os.pipe() for _ in range(3)]
+    watching, (told, tell), pipes = select.epoll(), os.pipe(), [os.pipe(), [end.detach() for end in socket.socketpair()], os.pipe()]
     def ready():
         return sorted(fd - told for fd, _ in watching.poll(10))
     for out, into in pipes:
