@@ -97,19 +97,21 @@ def urgent():
 def ordered():
     """signal(7): real-time signals keep their order over a move that is refused."""
     signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGRTMIN])
-    shared, (done, doing) = select.epoll(), os.pipe()
-    shared.register(libc.signalfd(-1, bytes(128), 0))
+    watching, (done, doing) = select.epoll(), os.pipe()
+    watching.register(lost := os.dup(done)), os.close(lost)
     if (child := os.fork()) == 0:
         os.read(done, 1)
         values = [info.si_status for info in iter(lambda: signal.sigtimedwait([signal.SIGRTMIN], 0), None)]
         os._exit(values != list(range(900)))
+    # Else it would stand still with the child, and send nothing meanwhile.
+    watching.close()
     for first in 0, 300, 600:
         with mover(child) as moving:
             for value in range(first, first + 300):
                 libc.sigqueue(child, signal.SIGRTMIN, value)
                 if moving.poll() is None: time.sleep(0.001)
         assert moving.returncode == (1 if IS_FABRIC else 0)
-    os.write(doing, b'x'), print(os.wait()[1]), shared.close()
+    os.write(doing, b'x'), print(os.wait()[1])
 
 
 globals()[sys.argv[1]](*sys.argv[2:])
