@@ -8,7 +8,9 @@
 
 use super::{LOOK_EVERY, Mount};
 use crate::{
-    RECALL_DEADLINE, held::Held, host,
+    RECALL_DEADLINE,
+    held::Held,
+    host,
     sizes::{Doubt, Sizes},
 };
 use dunix_fuse::{Caches, Reply};
@@ -80,7 +82,9 @@ impl Mount {
         let (due, is_end) = (Instant::now() + RECALLS_WAIT, matches!(recall, Recall::End(..)));
         let dating = || self.held().dating.filter(|&(dated, _)| is_end && dated == ino);
         // Who sleeps for a page has set the size, and the page may be waiting for this. No event tells of that sleep.
-        while dating().is_some_and(|(_, thread)| !host::waits_for_page(thread)) && Instant::now() < due {
+        while dating().is_some_and(|(_, thread)| !host::waits_for_page(thread))
+            && Instant::now() < due
+        {
             std::thread::sleep(LOOK_EVERY);
         }
         let left = due.saturating_duration_since(Instant::now());

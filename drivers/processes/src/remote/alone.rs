@@ -257,7 +257,7 @@ impl Capture {
     }
 
     /// Whether its parent runs here and has the same description by the same number, which spares a look at all processes.
-    fn parent_has(&self, number: i32) -> bool {
+    pub(super) fn parent_has(&self, number: i32) -> bool {
         let has = |parent| kcmp::same_description_of((self.host_pid, number), (parent, number));
         self.parent().map(has) == Some(Ok(true))
     }
