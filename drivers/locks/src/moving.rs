@@ -12,7 +12,7 @@
 //! From the moment when the process runs at the target until the source has closed its descriptors both kernels have its
 //! locks: a program of the source that was granted what the process has given up meanwhile would be refused by its kernel.
 
-use crate::{Call, Locks};
+use crate::{Call, Locks, list};
 use dunix_ids::{Ino, Pid};
 use dunix_wire::locks::{Lock, LockCall, LockKind, LockNotice, LockOwner, LockReply, LockWish};
 use std::{
@@ -67,6 +67,10 @@ impl Locks {
             Coming { locks: self.clone(), pid, calls: Vec::new(), grant: None, stays: false };
         for &ComingLock { descriptor, kind, first, last } in locks {
             let Some((device, ino)) = self.file_of(host_pid, descriptor) else { continue };
+            // An image may name any descriptor, and the kernel is asked last.
+            if !list::may_lock(host_pid, descriptor, ino, Some(kind)).unwrap_or(false) {
+                return Err(descriptor);
+            }
             let call = self.number_call();
             let lock = Lock { owner: LockOwner::Process(pid), kind, first, last };
             {
