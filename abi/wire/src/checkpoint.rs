@@ -14,6 +14,8 @@
 //!
 //! Refuses: I/O, and what to make of a process.
 
+use crate::processes::rehoming::ListenerImage;
+use crate::processes::resident::{HeldLock, LOCKS_MAX};
 use crate::processes::{ProcessRecord, Refusal};
 use crate::{Malformed, processes};
 use alloc::vec::Vec;
@@ -36,6 +38,8 @@ const ADDRESS_BYTES: usize = 8;
 pub const PROCESSES_MAX: usize = 1024;
 /// Most standard streams and files that a [`Description`] names.
 pub const NAMED_MAX: usize = 16384;
+/// Most listeners of an image, and most descriptors that one process has of them.
+pub const LISTENERS_MAX: usize = 256;
 
 /// What a section holds.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -89,6 +93,26 @@ pub struct Description {
     pub streams: Vec<StreamImage>,
     /// Files that it has open or mapped; at most [`NAMED_MAX`].
     pub files: Vec<FileIdentity>,
+    /// At most [`LISTENERS_MAX`].
+    pub listeners: Vec<HeldListener>,
+    /// At most [`LOCKS_MAX`].
+    pub locks: Vec<DescriptionLock>,
+}
+
+/// A descriptor of a socket that listens (TCP) or has a port (UDP). Those with the same image are of one socket, in whichever process.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct HeldListener {
+    pub fd: i32,
+    pub cloexec: bool,
+    pub image: ListenerImage,
+}
+
+/// A lock that is an open file description's, not a process's.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct DescriptionLock {
+    pub lock: HeldLock,
+    /// By flock(2), not `F_OFD_SETLK`.
+    pub is_whole: bool,
 }
 
 /// A descriptor that stands for standard input, output or error.
@@ -408,6 +432,10 @@ pub fn decode_description(payload: &[u8], offset: u64) -> Result<Description, Im
     let is_sound = |description: &Description| {
         description.streams.len() <= NAMED_MAX
             && description.files.len() <= NAMED_MAX
+            && description.listeners.len() <= LISTENERS_MAX
+            && description.listeners.iter().all(|held| held.fd >= 0)
+            && description.locks.len() <= LOCKS_MAX
+            && description.locks.iter().all(|held| held.lock.is_sound())
             && description.streams.iter().all(|stream| stream.stream < 3)
     };
     let damaged = ImageError::Damaged { offset, section: Kind::Description.name() };

@@ -23,7 +23,7 @@ decodable! {
     wire::beacon: { Beacon }
     wire::checkpoint: {
         Description StreamImage FileIdentity FileContent CheckpointWish CheckpointReport
-        CheckpointWord
+        CheckpointWord HeldListener DescriptionLock
     }
     wire::files: {
         Name NamePart Kind Time Attr Caller SetTime SetAttr OpenMode RenameMode FileRequest

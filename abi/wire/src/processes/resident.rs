@@ -144,6 +144,14 @@ pub struct HeldLock {
     pub last: u64,
 }
 
+impl HeldLock {
+    /// Whether a file can have these bytes.
+    #[must_use]
+    pub fn is_sound(&self) -> bool {
+        self.first <= self.last && i64::try_from(self.last).is_ok()
+    }
+}
+
 /// What the kernel maps into every process and programs hold addresses of.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct KernelPages {

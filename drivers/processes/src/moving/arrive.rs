@@ -112,7 +112,6 @@ impl Arrival {
         pages: Incoming,
     ) -> Result<Arrival, Refusal> {
         image.late.clear();
-        image.locks.clear();
         // Numbers of what may be anybody's.
         image.undrained.clear();
         image.segments.clear();
@@ -138,6 +137,10 @@ impl Arrival {
             .filter_map(shared)
             .map(|ino| SharedName::Mapped(Ino(ino)))
             .collect()
+    }
+
+    pub(super) fn host_pid(&self) -> u32 {
+        self.shell.hall.host_pid
     }
 
     /// Bytes of pages that have come.

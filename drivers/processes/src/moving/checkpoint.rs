@@ -17,16 +17,18 @@ use super::pager::{Incoming, StageError};
 use super::script::host;
 use super::{Frozen, Hidden, Objects, leave::micros};
 use crate::node::Node;
-use crate::remote::shared_inode;
+use crate::remote::{Fate, Imaged, shared_inode};
 use crate::{Boxed, Processes};
 use bytes::{Buf, Bytes, BytesMut};
 use dunix_ids::{NodeId, Pid};
 use dunix_transport::{MeshStream, StreamReceiver, StreamSender};
 use dunix_wire::checkpoint::{
     CheckpointReport, CheckpointWish, CheckpointWord, DURABLE, Description, FileContent,
-    FileIdentity, ImageWriter, Kind, NAMED_MAX, StreamImage, WORD_BYTES_MAX,
+    FileIdentity, HeldListener, ImageWriter, Kind, LISTENERS_MAX, NAMED_MAX, StreamImage,
+    WORD_BYTES_MAX,
 };
 use dunix_wire::processes::image::{DescriptorKind, RemoteKind};
+use dunix_wire::processes::rehoming::ListenerImage;
 use dunix_wire::processes::resident::{Backing, ResidentImage};
 use dunix_wire::processes::{
     DescriptorImage, Errno, MoveId, PagesHeader, ProcessRecord, Refusal, StreamOpening,
@@ -253,13 +255,19 @@ impl Node {
         // `dunix run` has started it.
         let root = Some(members[0].1).filter(|_| records[0].parent.pid == Pid::INIT);
         let streams = join(self, &members, root, &mut objects.pipes).await?;
-        let objects = Arc::new(objects);
+        let node = self.clone();
+        let looked = self.runtime.spawn_blocking(move || {
+            let imaged = Imaged::of(&node, &members, &mut objects);
+            (imaged, Arc::new(objects))
+        });
+        let (imaged, objects) = looked.await.map_err(|_| Refusal::ShuttingDown)?;
         let (mut image, head) = ImageWriter::begin();
         asker.image(head).await?;
         let mut outlets = Outlets { node: self.id, root, streams, of_root: Default::default() };
         for ((member, frozen), record) in (0..).zip(frozen).zip(records) {
             let (pid, pages) = (record.pid, PagesHeader { id, member });
-            let described = self.describe_one(record, frozen, pages, &objects, &mut outlets).await;
+            let described =
+                self.describe_one(record, frozen, pages, &objects, &imaged, &mut outlets).await;
             let sections = described.map_err(|refusal| refusal.about(pid, wish.pid))?;
             for (kind, payload) in sections {
                 asker.image(image.section(kind, &[&payload]).map_err(too_large)?).await?;
@@ -286,6 +294,7 @@ impl Node {
         frozen: &mut Frozen,
         pages: PagesHeader,
         objects: &Arc<Objects>,
+        imaged: &Imaged,
         outlets: &mut Outlets,
     ) -> Result<[(Kind, Vec<u8>); 2], Refusal> {
         let (resident, _) = frozen.image(pages, self.id, true, objects, None).await?;
@@ -296,10 +305,23 @@ impl Node {
         self.ask_for_flags(record.pid, &mut resident).await?;
         let host_pid = frozen.host_pid();
         outlets.note(host_pid, &resident);
-        let streams = stand_alone(&mut resident, |descriptor| outlets.find(host_pid, descriptor))?;
+        let (streams, listeners) = stand_alone(&mut resident, |descriptor, kept| {
+            let outlet = outlets.find(host_pid, descriptor);
+            let fate = imaged.fates.get(&(host_pid, descriptor.fd));
+            match (place_of(descriptor, outlet, kept), fate) {
+                (Err(_), Some(fate)) => place_by(fate, descriptor, kept),
+                (Err(refusal), None) => Err(kept_afar(self.id, descriptor).unwrap_or(refusal)),
+                (Ok(place), _) => Ok(place),
+            }
+        })?;
+        if pages.member == 0 {
+            resident.held_bytes += imaged.copied_bytes;
+        }
+        let locks = imaged.locks.get(&host_pid).cloned().unwrap_or_default();
         let (files, resident) = files_of(self, host_pid, resident).await?;
         let taken_seconds = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |t| t.as_secs());
-        let description = Description { record, node: self.id, taken_seconds, streams, files };
+        let description =
+            Description { record, node: self.id, taken_seconds, streams, files, listeners, locks };
         Ok([(Kind::Description, encode(&description)), (Kind::Resident, encode(&resident))])
     }
 
@@ -396,22 +418,19 @@ impl Outlets {
 }
 
 /// Where a descriptor has gone, so that its twins can follow.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 enum Place {
     Kept(u32),
     Stream(u8),
+    Listener(ListenerImage),
 }
 
-/// Takes out of an image what is given anew when it is restored, and makes sure that nothing else needs anybody. `outlet`: which of
-/// the three streams a descriptor is.
+/// Takes out of an image what is given anew when it is restored, and makes sure that nothing else needs anybody. `find_place`: where a
+/// descriptor goes, before which so many are kept.
 fn stand_alone(
     image: &mut ResidentImage,
-    outlet: impl Fn(&DescriptorImage) -> Option<u8>,
-) -> Result<Vec<StreamImage>, Refusal> {
-    if let Some(lock) = image.locks.first() {
-        let what = "a file that is locked by it (fcntl(2))".into();
-        return Err(Refusal::Descriptor { fd: lock.fd, what });
-    }
+    find_place: impl Fn(&mut DescriptorImage, u32) -> Result<Place, Refusal>,
+) -> Result<(Vec<StreamImage>, Vec<HeldListener>), Refusal> {
     image.undrained.clear();
     // Numbers may change when the fabric starts again.
     image.cwd_inode = None;
@@ -421,19 +440,26 @@ fn stand_alone(
             file.inode = None;
         }
     }
-    let (mut streams, mut kept, mut places) = (Vec::new(), Vec::new(), Vec::new());
-    for descriptor in std::mem::take(&mut image.descriptors) {
+    let (mut streams, mut listeners) = (Vec::new(), Vec::new());
+    let (mut kept, mut places) = (Vec::<DescriptorImage>::new(), Vec::<Place>::new());
+    for mut descriptor in std::mem::take(&mut image.descriptors) {
+        let next = u32::try_from(kept.len()).map_err(|_| Refusal::Protocol)?;
         let place = match descriptor.same_as {
-            Some(twin) => *places.get(twin as usize).ok_or(Refusal::Protocol)?,
-            None => place_of(&descriptor, outlet(&descriptor), kept.len())?,
+            Some(twin) => places.get(twin as usize).ok_or(Refusal::Protocol)?.clone(),
+            None => find_place(&mut descriptor, next)?,
         };
-        places.push(place);
+        places.push(place.clone());
         let DescriptorImage { fd, cloexec, same_as, kind, signalling } = descriptor;
         match place {
             Place::Stream(stream) => {
                 streams.push(StreamImage { fd, stream, cloexec, flags: flags_of(&kind) });
             }
+            Place::Listener(_) if listeners.len() == LISTENERS_MAX => {
+                return Err(Refusal::TooLarge { what: "it has too many listeners".into() });
+            }
+            Place::Listener(image) => listeners.push(HeldListener { fd, cloexec, image }),
             Place::Kept(at) => {
+                let kind = kept.get(at as usize).map_or(kind, |twin| twin.kind.clone());
                 kept.push(DescriptorImage {
                     fd,
                     cloexec,
@@ -445,14 +471,34 @@ fn stand_alone(
         }
     }
     image.descriptors = kept;
-    Ok(streams)
+    Ok((streams, listeners))
 }
 
-fn place_of(
-    descriptor: &DescriptorImage,
-    outlet: Option<u8>,
-    kept: usize,
-) -> Result<Place, Refusal> {
+/// The place of what a move would leave at this node.
+fn place_by(fate: &Fate, descriptor: &mut DescriptorImage, kept: u32) -> Result<Place, Refusal> {
+    match fate.clone() {
+        Fate::Opened(kind) => {
+            descriptor.kind = kind;
+            Ok(Place::Kept(kept))
+        }
+        Fate::Listens(image) => Ok(Place::Listener(image)),
+        Fate::Refused(what) => Err(Refusal::Descriptor { fd: descriptor.fd, what: what.into() }),
+    }
+}
+
+/// The refusal of what has its home at another node.
+fn kept_afar(here: NodeId, descriptor: &DescriptorImage) -> Option<Refusal> {
+    let (DescriptorKind::Remote { home, .. } | DescriptorKind::SharedFile { home, .. }) =
+        descriptor.kind
+    else {
+        return None;
+    };
+    let what = format!("it is kept at {home}; move the process there, and ask again");
+    (home != here).then_some(Refusal::Descriptor { fd: descriptor.fd, what })
+}
+
+/// `outlet`: which of the three streams it is.
+fn place_of(descriptor: &DescriptorImage, outlet: Option<u8>, kept: u32) -> Result<Place, Refusal> {
     let fd = descriptor.fd;
     let refused = |what: &str| Err(Refusal::Descriptor { fd, what: what.into() });
     let pipe = match outlet {
@@ -470,11 +516,9 @@ fn place_of(
         | DescriptorKind::OwnPipe { .. }
         | DescriptorKind::OwnPair { .. }
         | DescriptorKind::OwnConnection { .. }
-        | DescriptorKind::OwnFile { .. } => {
-            u32::try_from(kept).map(Place::Kept).map_err(|_| Refusal::Protocol)
-        }
+        | DescriptorKind::OwnFile { .. } => Ok(Place::Kept(kept)),
         DescriptorKind::SharedFile { .. } => {
-            refused("a file that is locked (flock(2)), or whose offset other processes share")
+            refused("a file whose offset other processes may share")
         }
         DescriptorKind::PipeWrite { .. }
         | DescriptorKind::PipeRead { .. }
@@ -484,10 +528,11 @@ fn place_of(
                 let own = u8::try_from(fd).ok().filter(|stream| *stream < 3);
                 Ok(Place::Stream(outlet.or(own).unwrap_or(0)))
             }
-            RemoteKind::Pipe | RemoteKind::Socket => pipe,
-            RemoteKind::File | RemoteKind::Proc => {
-                refused("a file that has no name in the tree, or is shared")
+            RemoteKind::Socket if outlet.is_none() => {
+                refused("a socket that its node keeps for it; move the process away and back")
             }
+            RemoteKind::Pipe | RemoteKind::Socket => pipe,
+            RemoteKind::File | RemoteKind::Proc => refused("a file that has no name in the tree"),
             RemoteKind::Directory => refused("a directory that has no name in the tree"),
             RemoteKind::Queue => refused("a kernel object that an image cannot hold"),
         },

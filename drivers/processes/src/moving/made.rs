@@ -54,6 +54,8 @@ pub(crate) struct Made {
     /// Those objects that are to be found by names.
     unnamed: Mutex<BTreeMap<u32, Unnamed>>,
     copied_bytes: u64,
+    /// How much more may be written to the objects, if nobody vouches for that.
+    room_bytes: Mutex<Option<u64>>,
     /// Objects whose pages a process has been [shown](Made::show).
     shown: Mutex<BTreeSet<u32>>,
 }
@@ -167,6 +169,11 @@ impl Made {
         Ok(Piece::File(rustix::io::fcntl_dupfd_cloexec(file, 0)?))
     }
 
+    /// Has writes fail with `ENOMEM` beyond so many bytes. Huge pages have a limit of their own.
+    pub(super) fn limited_to(self, bytes: u64) -> Made {
+        Made { room_bytes: Mutex::new(Some(bytes)), ..self }
+    }
+
     /// Bytes that were here before the processes' image came.
     pub(super) fn copied_bytes(&self) -> u64 {
         self.copied_bytes
@@ -251,6 +258,9 @@ impl Made {
         };
         if let Some(shift) = self.described[object].huge_shift {
             return huge_pages::write_at(file.as_fd(), shift, offset, bytes);
+        }
+        if let Some(room) = lock(&self.room_bytes).as_mut() {
+            *room = room.checked_sub(bytes.len() as u64).ok_or(Errno::NOMEM)?;
         }
         while !bytes.is_empty() {
             let written = pwrite(file, bytes, offset)?;
@@ -444,6 +454,13 @@ mod tests {
         assert_eq!(pread(made.open(0, false).unwrap(), &mut bytes, 0), Ok(32));
         assert_eq!(pread(made.open(1, false).unwrap(), &mut bytes, 4095), Ok(4097));
         assert_eq!((bytes[0], bytes[1]), (0, 2));
+    }
+
+    #[test]
+    fn an_image_fills_no_more_than_there_is_room_for() {
+        let made = made(&[object(8192, "a", 0)]).limited_to(4096);
+        assert_eq!(made.write(made.places[0], &[1; 4096]), Ok(()));
+        assert_eq!(made.write(made.places[0] + 4096, &[1; 4096]), Err(Errno::NOMEM));
     }
 
     #[test]

@@ -34,17 +34,22 @@ use dunix_linux::shortage::or_nothing;
 use dunix_linux::{Errno, kcmp};
 use dunix_wire::processes::image::DescriptorKind;
 use dunix_wire::processes::pages::PAGE_BYTES;
-use dunix_wire::processes::resident::{Common, MemoryKind, MemoryObject, OBJECTS_MAX, places_of};
+use dunix_wire::processes::resident::{
+    Common, FILES_MAX, FileImage, MemoryKind, MemoryObject, OBJECTS_MAX, places_of,
+};
 use dunix_wire::processes::{MoveWish, Refusal};
-use rustix::fs::{FileType, OFlags, SeekFrom, Stat, fcntl_get_seals, fcntl_getfl, fstat, makedev};
+use rustix::fs::{
+    FileType, MemfdFlags, OFlags, SeekFrom, Stat, fcntl_get_seals, fcntl_getfl, fstat, makedev,
+};
 use rustix::io::fcntl_dupfd_cloexec;
 use rustix::io::pread;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
 use std::num::NonZero;
 use std::ops::Range;
 use std::os::fd::AsRawFd;
 use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::fs::DirEntryExt;
+use std::os::unix::fs::{DirEntryExt, FileExt};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -234,6 +239,45 @@ impl Objects {
         object.is_some_and(|object| matches!(object.kind, MemoryKind::Spread(_)))
     }
 
+    /// Whether a file is one of the objects.
+    pub(crate) fn has_memory(&self, key: &FileKey) -> bool {
+        self.by_file.contains_key(key)
+    }
+
+    /// For an image: adds a file without a name, which `/proc` shows as `link`, as memory. Says whether there was room. Blocks on the tree.
+    pub(crate) fn add_copy(
+        &mut self,
+        node: &Node,
+        fd: &OwnedFd,
+        stat: &Stat,
+        link: &[u8],
+    ) -> Result<bool, Errno> {
+        let (bytes, name) = (stat.st_size.cast_unsigned(), name_by(link));
+        let mut object = MemoryObject { bytes, name, ..MemoryObject::default() };
+        note_rights(node, &mut object, fd, stat);
+        let (mut described, at) = (self.described.clone(), self.described.len());
+        described.push(object);
+        let Some(places) = places_of(&described).filter(|_| at < OBJECTS_MAX) else {
+            return Ok(false);
+        };
+        let (copy, place) = (copy_of(fd, bytes)?, places[at]);
+        let runs = runs_of(&copy, 0..bytes)?.into_iter();
+        self.extents.extend(runs.map(|run| place + run.start..place + run.end));
+        let key = super::sharers::key_of_file(stat);
+        self.by_file.insert(key, u32::try_from(at).unwrap_or(u32::MAX));
+        self.opened.push(Some(copy));
+        (self.described, self.places) = (described, places);
+        Ok(true)
+    }
+
+    /// For an image: adds a file that is opened once for all who share it; its number, if there is room.
+    pub(crate) fn add_file(&mut self, image: FileImage) -> Option<u32> {
+        let at = self.files.described.len();
+        let file = u32::try_from(at).ok().filter(|_| at < FILES_MAX)?;
+        self.files.described.push(image);
+        Some(file)
+    }
+
     /// Takes a descriptor of each object that a process has open.
     fn open(&mut self, node: &Node, host_pid: u32) -> Result<(), Errno> {
         for (key, number) in memory_opened_by(host_pid)? {
@@ -263,9 +307,7 @@ impl Objects {
         let stat = fstat(&fd)?;
         described.bytes = u64::try_from(stat.st_size).unwrap_or(0);
         if described.kind == MemoryKind::Anonymous {
-            described.seals = fcntl_get_seals(&fd).map_or(0, |seals| seals.bits());
-            let [uid, gid] = [stat.st_uid, stat.st_gid].map(|id| id.checked_sub(node.ids_base));
-            described.access = uid.zip(gid).map(|(uid, gid)| [uid, gid, stat.st_mode]);
+            note_rights(node, described, &fd, &stat);
         }
         *opened = Some(fd);
         Ok(())
@@ -506,6 +548,31 @@ impl Objects {
     }
 }
 
+/// Notes the seals, the owner and the mode of a file without a name.
+fn note_rights(node: &Node, object: &mut MemoryObject, fd: &OwnedFd, stat: &Stat) {
+    object.seals = fcntl_get_seals(fd).map_or(0, |seals| seals.bits());
+    let [uid, gid] = [stat.st_uid, stat.st_gid].map(|id| id.checked_sub(node.ids_base));
+    object.access = uid.zip(gid).map(|(uid, gid)| [uid, gid, stat.st_mode]);
+}
+
+/// Memory with the first `bytes` of a file, and holes for long runs of zeros: who reads pages must not wait for the tree.
+fn copy_of(file: &OwnedFd, bytes: u64) -> Result<OwnedFd, Errno> {
+    let copy = File::from(rustix::fs::memfd_create(c"image", MemfdFlags::CLOEXEC)?);
+    rustix::fs::ftruncate(&copy, bytes)?;
+    let (mut buffer, mut at) = (vec![0_u8; COMPARED_BYTES], 0_u64);
+    while at < bytes {
+        let read = pread(file, &mut buffer[..], at)?;
+        if read == 0 {
+            return Err(Errno::IO);
+        }
+        if buffer[..read].iter().any(|byte| *byte != 0) {
+            copy.write_all_at(&buffer[..read], at).map_err(|_| Errno::NOMEM)?;
+        }
+        at += read as u64;
+    }
+    Ok(copy.into())
+}
+
 /// The whole pages of a file that hold anything, within a range.
 pub(super) fn runs_of(file: &OwnedFd, range: Range<u64>) -> Result<Vec<Range<u64>>, Errno> {
     let (mut runs, mut at) = (Vec::new(), range.start);
@@ -599,7 +666,11 @@ pub(super) fn object_of(area: &Area, kind: MemoryKind) -> MemoryObject {
 
 /// The name that the memory has at the next node: for people, who see it in `/proc/PID/maps`.
 pub(super) fn name_of(area: &Area) -> Vec<u8> {
-    let name = area.name.strip_suffix(b" (deleted)").unwrap_or(&area.name);
+    name_by(&area.name)
+}
+
+fn name_by(shown: &[u8]) -> Vec<u8> {
+    let name = shown.strip_suffix(b" (deleted)").unwrap_or(shown);
     let name = name.strip_prefix(b"/memfd:").unwrap_or(name);
     name[..name.len().min(NAME_BYTES_MAX)].to_vec()
 }

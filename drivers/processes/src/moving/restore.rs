@@ -120,7 +120,6 @@ pub(crate) fn check(
         && tids.collect::<std::collections::BTreeSet<_>>()
             == record.threads.iter().copied().collect();
     let is_run = |&(start, end): &(u64, u64)| start < end && is_page(start) && is_page(end);
-    let is_lock = |lock: &HeldLock| lock.first <= lock.last && i64::try_from(lock.last).is_ok();
     let signals = image.threads.iter().flat_map(|thread| &thread.signals).chain(&image.signals);
     let sound = paths
         && image.program.as_ref().is_none_or(|program| is_path(&program.path))
@@ -136,7 +135,7 @@ pub(crate) fn check(
         && image.policies.len() <= MAPPINGS_MAX
         && image.policies.iter().all(super::policies::is_sound)
         && image.locks.len() <= LOCKS_MAX
-        && image.locks.iter().all(is_lock)
+        && image.locks.iter().all(HeldLock::is_sound)
         && image.guards.len() <= MAPPINGS_MAX
         && image.late.iter().chain(&image.guards).all(is_run)
         && image.memory.auxv.len() <= 1024

@@ -5,14 +5,14 @@
 //!      ^                                   | given back on any failure      |
 //!      `-------------------- the next one, or the end: revive, bind, release `
 //! ```
-//! Nothing of them runs before the last byte of the image has been seen and found sound.
+//! Nothing of them runs before the last byte of the image has been seen and found sound, and they have their locks and ports again.
 
 use super::pager::Incoming;
 use super::script::host;
 use super::{Arrival, Made, rights};
 use crate::call::wire_errno;
 use crate::node::{KILLED, Node, Pending, RootEnd};
-use crate::remote::{Late, Rebuilt};
+use crate::remote::{FileClaims, Late, Listeners, Rebuilt};
 use crate::run::RunHandle;
 use crate::{Boxed, Processes};
 use bytes::Bytes;
@@ -76,6 +76,17 @@ pub(super) struct Given {
 }
 
 impl Given {
+    fn add_listeners(&mut self, node: &Node, listeners: &mut Listeners) -> Result<(), Refusal> {
+        for held in &self.description.listeners {
+            rights::check_listener(&self.asker, &held.image)?;
+            let socket =
+                listeners.open(node, held).map_err(|errno| host(errno, "making a listener"))?;
+            self.descriptors.push((socket, vec![held.fd]));
+            self.close_on_exec.extend(held.cloexec.then_some(held.fd));
+        }
+        Ok(())
+    }
+
     pub(super) fn add_to(&self, rebuilt: &mut Rebuilt) -> Result<(), rustix::io::Errno> {
         for (fd, numbers) in &self.descriptors {
             rebuilt.descriptors.push(rustix::io::fcntl_dupfd_cloexec(fd, 0)?);
@@ -102,6 +113,7 @@ impl Processes {
             let node = &self.0;
             let mut image = Image { reader: ImageReader::default(), parts, ahead: None };
             let (mut coming, mut objects) = (Vec::new(), None);
+            let (mut listeners, mut claims) = (Listeners::default(), Vec::new());
             while let Some((description, resident)) = image.head().await? {
                 // Zombies count, too.
                 if coming.iter().map(|one: &Coming| one.claimed.len()).sum::<usize>()
@@ -113,12 +125,20 @@ impl Processes {
                     Some(shared) => Arc::clone(shared),
                     None => objects.insert(make_shared(node, &resident).await?).clone(),
                 };
+                let locks = description.locks.clone();
+                let head = (description, resident);
                 let (one, rest) =
-                    node.restore_one(&spec, (description, resident), shared, image).await?;
+                    node.restore_one(&spec, head, shared, &mut listeners, image).await?;
+                let (host_pid, mapped) = (one.arrival.host_pid(), one.arrival.shared_files());
+                claims.push(FileClaims { pid: one.record.pid, host_pid, locks, mapped });
                 coming.push(one);
                 image = rest;
             }
             objects.ok_or(Refusal::Protocol)?.seal()?;
+            for its in claims {
+                its.take(node).await?;
+            }
+            listeners.listen(node).await?;
             let users: Vec<u32> = coming.iter().flat_map(|one| users_of(&one.record)).collect();
             node.borrow_room_for(&users).await.map_err(|_| no_room())?;
             let handle = node.let_in(coming, &users, spec.terminal)?;
@@ -153,7 +173,8 @@ async fn make_shared(node: &Arc<Node>, first: &ResidentImage) -> Result<Arc<Made
     if names_others(&common) {
         return Err(Refusal::Protocol);
     }
-    Made::make(node, node.id, &common).await.map(Arc::new)
+    let made = Made::make(node, node.id, &common).await?;
+    Ok(Arc::new(made.limited_to(node.policy.memory_free())))
 }
 
 /// Whether any of it is had by a name or a number, and so may be anybody's. No checkpoint writes that.
@@ -341,6 +362,7 @@ impl Node {
         spec: &RestoreSpec,
         (description, mut resident): (Description, ResidentImage),
         objects: Arc<Made>,
+        listeners: &mut Listeners,
         image: Image,
     ) -> Result<(Coming, Image), RestoreError> {
         rights::check(&spec.asker, &resident)?;
@@ -351,7 +373,8 @@ impl Node {
         let claimed = claiming.await.map_err(|_| Refusal::ShuttingDown)??;
         resident.is_pinned = spec.node.is_some();
         resident.reason = "it was restored here".into();
-        let given = given(description, spec)?;
+        let mut given = given(description, spec)?;
+        given.add_listeners(self, listeners)?;
         let [near, far] = MeshStream::pair(self.id, Topic::Processes);
         let feeding = tokio::spawn(feed(image, near));
         let pages = Incoming::over(far);

@@ -4,8 +4,10 @@
 //! have one that is his in every respect; its files are opened with his rights besides.
 
 use super::image::claims_too_much;
+use crate::remote::PRIVILEGED_PORTS;
 use dunix_wire::processes::Refusal;
 use dunix_wire::processes::image::DescriptorKind;
+use dunix_wire::processes::rehoming::ListenerImage;
 use dunix_wire::processes::resident::{ResidentImage, Rights};
 
 /// Policies of sched(7) that everybody may have: `SCHED_OTHER`, `SCHED_BATCH`, `SCHED_IDLE`.
@@ -54,6 +56,22 @@ pub(super) fn check_bounding(
         return Ok(());
     }
     Err(Refusal::NotPermitted { what: "it had a bounding set that only root gives".into() })
+}
+
+/// The daemon binds it, and the kernel lets sockets of one owner share a port (`SO_REUSEPORT`).
+///
+/// # Errors
+/// [`Refusal::NotPermitted`]
+pub(super) fn check_listener(asker: &Asker, image: &ListenerImage) -> Result<(), Refusal> {
+    let port = image.address.port();
+    let what = if PRIVILEGED_PORTS.contains(&port) {
+        format!("it had port {port}, which only root gives")
+    } else if image.socket.uid != asker.uid || !asker.is_in(image.socket.gid) {
+        "it had a socket of another user or group".to_owned()
+    } else {
+        return Ok(());
+    };
+    if asker.is_root() { Ok(()) } else { Err(Refusal::NotPermitted { what }) }
 }
 
 fn lacking_for(asker: &Asker, rights: &Rights) -> Option<String> {
@@ -113,10 +131,10 @@ fn lacking(asker: &Asker, image: &ResidentImage) -> Option<String> {
 mod tests {
     use super::*;
     use dunix_ids::{NodeId, Pid};
-    use dunix_wire::processes::DescriptorImage;
     use dunix_wire::processes::resident::{
         Common, Identity, KernelPages, MemoryLayout, MemoryObject, ThreadImage, Timers,
     };
+    use dunix_wire::processes::{DescriptorImage, UnboundSocket};
 
     fn alices() -> ResidentImage {
         let thread = ThreadImage {
@@ -244,6 +262,30 @@ mod tests {
         assert_eq!(check_bounding(&Asker::default(), &image, whole), Ok(()));
         image.identity.rights.no_new_privs = true;
         assert_eq!(check_bounding(&alice, &image, whole), Ok(()));
+    }
+
+    #[test]
+    fn a_user_gets_no_low_port_and_no_share_in_anothers() {
+        let alice = Asker { uid: 1000, gid: 100, groups: Vec::new() };
+        for (port, uid, gid, is_hers) in [
+            (1024_u16, 1000, 100, true),
+            (1023, 1000, 100, false),
+            (1024, 0, 100, false),
+            (1024, 1000, 0, false),
+        ] {
+            let socket = UnboundSocket {
+                is_ipv6: false,
+                is_datagram: false,
+                is_nonblocking: false,
+                uid,
+                gid,
+                settings: Vec::new(),
+            };
+            let address = (std::net::Ipv4Addr::LOCALHOST, port).into();
+            let image = ListenerImage { socket, number: 1, address, backlog: 1 };
+            assert_eq!(check_listener(&alice, &image).is_ok(), is_hers);
+            assert_eq!(check_listener(&Asker::default(), &image), Ok(()));
+        }
     }
 
     #[test]

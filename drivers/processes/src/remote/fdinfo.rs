@@ -112,9 +112,14 @@ pub(super) fn has_lock(info: &str, sort: &str) -> bool {
 
 /// The locks of the process itself on the descriptor's file (`F_SETLK`), those that it got by this descriptor.
 pub(super) fn part_locks(info: &str) -> Option<Vec<PartLock>> {
+    locks(info, "POSIX")
+}
+
+/// The locks of a [sort](has_lock) by the descriptor.
+pub(super) fn locks(info: &str, sort: &str) -> Option<Vec<PartLock>> {
     let lines = info.lines().filter_map(|line| line.strip_prefix("lock:"));
     lines
-        .filter(|line| line.contains(" POSIX "))
+        .filter(|line| line.split_whitespace().nth(1) == Some(sort))
         .map(|line| {
             let mut words = line.split_whitespace().skip(3);
             let is_exclusive = match words.next()? {
@@ -160,6 +165,7 @@ mod tests {
         let all = PartLock { is_exclusive: true, first: 0, last: i64::MAX.cast_unsigned() };
         let some = PartLock { is_exclusive: false, first: 5, last: 9 };
         assert_eq!(part_locks(info), Some(vec![all, some]));
+        assert_eq!(locks(info, "FLOCK"), Some(vec![all]));
         assert!(has_lock(info, "POSIX") && has_lock(info, "FLOCK") && !has_lock(info, "OFDLCK"));
         assert_eq!(part_locks("lock:\t1: POSIX  ADVISORY  NONE 17 00:2d:99 0 9\n"), None);
     }

@@ -471,7 +471,7 @@ impl Node {
     }
 
     /// Which other node has what a name is of. `claims`: else this one does, for the process.
-    async fn other_keeper_of(
+    pub(super) async fn other_keeper_of(
         self: &Arc<Node>,
         pid: Pid,
         name: SharedName,

@@ -34,7 +34,7 @@ use std::time::Duration;
 /// The number of socket(2): asks for a socket as an [`UnboundSocket`].
 pub(super) const SOCKET: u32 = 41;
 /// Ports for which a right is wanted, and its number (ip(7), capabilities(7)).
-const PRIVILEGED_PORTS: Range<u16> = 1..1024;
+pub(crate) const PRIVILEGED_PORTS: Range<u16> = 1..1024;
 const NET_BIND_SERVICE: u32 = 10;
 /// How long the node of a port may take, which asks the founder. Then it is `EIO`.
 const BOUND_WITHIN: Duration = Duration::from_secs(30);

@@ -23,6 +23,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("who_starts_programs_all_the_time_comes_back", a_busy_tree_comes_back),
     Scenario::new("a_job_that_is_stopped_comes_back_continued", job_comes_back_continued),
     Scenario::new("what_an_image_cannot_hold_is_refused", what_an_image_cannot_hold_is_refused),
+    Scenario::new("locks_listeners_and_nameless_files_come_back", what_servers_hold_comes_back),
     Scenario::new("damaged_images_are_refused", damaged_images_are_refused),
     Scenario::new("links_lead_an_image_nowhere", links_lead_an_image_nowhere),
     Scenario::new("an_image_gives_no_rights", an_image_gives_no_rights),
@@ -389,6 +390,34 @@ fn pipes_over_nodes_may_be_refused(lab: &Lab) -> Verdict {
     Ok(())
 }
 
+/// It is refused as long as a rival at another node has one of its locks, its port, or a mapping of its file.
+fn what_servers_hold_comes_back(lab: &Lab) -> Verdict {
+    const HOLDER: &str = include_str!("../programs/holder.py");
+    let (image, folder) = (Image::new(lab, "holder"), lab.folder("holder"));
+    let mut run = Run::start(lab, &["run", "--local", "--", "python3", "-c", HOLDER, &folder])?;
+    let listens = format!("socket.create_server(('127.0.0.1', {}))", run.line()?);
+    let take = ["checkpoint", "--stop", "--with-children", &run.pid, image.path()];
+    done("dunix checkpoint", lab.dunix(&take)?)?;
+    expect("its status when it was stopped", run.end()?, 137)?;
+    for (has, words) in [
+        ("fcntl.flock(os.open('shared', 2), 2)", "locked by others"),
+        ("fcntl.lockf(os.open('own', 2), 2)", "locked by others"),
+        ("mmap.mmap(os.open('base-shm', 2), 0)", "have mapped for writing"),
+        (listens.as_str(), "is in use (descriptor)"),
+    ] {
+        let program = format!(
+            "import fcntl, mmap, os, socket; os.chdir('{folder}'); it = {has}; \
+             print(flush=True); os.read(0, 1)"
+        );
+        let rival = Run::start(lab, &["run", "--node", "n2", "--", "python3", "-c", &program])?;
+        refused(&lab.dunix(&["restore", image.path()])?, 125, words)?;
+        expect("the rival's status", rival.end()?, 0)?;
+    }
+    let mut back = Run::spawn(lab, &["restore", image.path()])?;
+    expect("from the image", back.ask("")?.as_str(), "all is there")?;
+    expect("its status", back.end()?, 0)
+}
+
 /// Refusals have the names and words of moves, and the process goes on.
 fn what_an_image_cannot_hold_is_refused(lab: &Lab) -> Verdict {
     let image = Image::new(lab, "refused");
@@ -400,23 +429,17 @@ fn what_an_image_cannot_hold_is_refused(lab: &Lab) -> Verdict {
                 "import os, socket; s = socket.create_server(('127.0.0.1', 0)); \
                  c = socket.create_connection(s.getsockname()); {wait}"
             ),
-            "its other end is another process's",
+            "a connection that an image cannot hold",
         ),
         (
             format!("import os; p = os.fork() or os.execlp('sleep', 'sleep', '60'); {wait}"),
             "it has children (1) that the image would lack",
         ),
-        (
-            format!("import fcntl, os; f = open('{file}.l', 'w'); fcntl.flock(f, 2); {wait}"),
-            "a file that is locked (flock(2)), or whose offset other processes share",
-        ),
-        (
-            format!("import fcntl, os; f = open('{file}.k', 'w'); fcntl.lockf(f, 2); {wait}"),
-            "a file that is locked by it (fcntl(2))",
-        ),
+        (format!("import os, socket; s = socket.socket(16, 3); {wait}"), "netlink(7)"),
+        (format!("import os; os.pidfd_open(os.getpid()); {wait}"), "a pidfd"),
         (
             format!("import os; f = open('{file}.d', 'w'); os.unlink('{file}.d'); {wait}"),
-            "a file that has no name in the tree, or is shared",
+            "a file without a name that it only writes",
         ),
     ] {
         let mut run = Run::start(lab, &["run", "--node", "n1", "--", "python3", "-c", &program])?;

@@ -180,7 +180,7 @@ pub(super) fn name_in_tree(node: &Arc<Node>, stat: &Stat, shown: Vec<u8>) -> Opt
     node.run_at_root((0, 0), find).ok()?.blocking_recv().ok()?.ok()
 }
 
-fn listener_image(node: &Node, socket: &OwnedFd) -> Option<ListenerImage> {
+pub(in crate::remote) fn listener_image(node: &Node, socket: &OwnedFd) -> Option<ListenerImage> {
     let unbound = node.as_unbound(socket).ok()?;
     let backlog = if unbound.is_datagram { 0 } else { socket_options::backlog(socket.as_fd())? };
     Some(ListenerImage {

@@ -20,6 +20,7 @@ mod switch;
 
 pub(super) use gate::Gate;
 pub(super) use holder::Snapshots;
+pub(super) use images::listener_image;
 
 use super::watch::{IN, ready_now};
 use super::{Holders, Object, passing};
