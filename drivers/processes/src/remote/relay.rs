@@ -11,6 +11,7 @@ use super::monitor::Monitor;
 use super::pump::Socket;
 use crate::node::lock;
 use dunix_ids::ObjectId;
+use dunix_linux::Errno;
 use dunix_wire::processes::relay::Redirection;
 use dunix_wire::processes::resident::PIPE_RELAYS_MAX;
 use std::collections::VecDeque;
@@ -44,6 +45,7 @@ pub(crate) struct Relay {
     aim: Mutex<Aim>,
     /// It is done, but the process has its end yet, and may ask for the connection's names.
     lingers: AtomicBool,
+    was_reset: AtomicBool,
     standing: Monitor<Standing>,
     /// [`FREE`], [`WAITS`] or [`OVERDUE`].
     pump: AtomicU8,
@@ -202,6 +204,7 @@ impl Relay {
             file,
             aim: Mutex::new(Aim { stands_for, behind: 0, beyond: beyond.map(Box::new), fixed: 0 }),
             lingers: AtomicBool::new(false),
+            was_reset: AtomicBool::new(false),
             standing: Monitor::new(Standing::default()),
             pump: AtomicU8::new(FREE),
             is_asking,
@@ -349,6 +352,20 @@ impl Relay {
     pub(super) async fn wait_until_passed(&self) {
         self.standing.change(|it| it.is_drained = true);
         self.standing.until(|it| (it.heirs == 0).then_some(())).await;
+    }
+
+    /// Bytes of its connection may be lost: an end of file, either way, is passed on as a reset from now on.
+    pub(super) fn note_reset(&self) {
+        self.was_reset.store(true, Ordering::Release);
+    }
+
+    /// A write to its socket has failed. The kernel tells of a reset once: a read finds the end afterwards, as if all had come.
+    pub(super) fn note_error(&self, errno: Errno) {
+        self.was_reset.fetch_or(errno == Errno::CONNRESET, Ordering::Release);
+    }
+
+    pub(super) fn was_reset(&self) -> bool {
+        self.was_reset.load(Ordering::Acquire)
     }
 
     /// Something is on its way to the other end.

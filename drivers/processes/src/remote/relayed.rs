@@ -191,11 +191,13 @@ impl Node {
             let theirs = state.locals.iter().filter(|(_, local)| has_it(local));
             theirs.filter_map(|(pid, _)| state.host_pid(*pid)).collect()
         });
-        // It may be relayed as well.
-        holders.extend(relay.is_none().then(std::process::id));
+        // It may be relayed as well, or a move has left it behind.
+        holders.push(std::process::id());
         let reset = move || {
             let number = u32::try_from(fstat(&own)?.st_ino).map_err(|_| Errno::OVERFLOW)?;
-            let peer = SocketDiag::open()?.look(number)?.map_or(0, |socket| socket.peer.into());
+            let peer: u64 =
+                SocketDiag::open()?.look(number)?.map_or(0, |socket| socket.peer.into());
+            (peer != 0).then_some(()).ok_or(Errno::NOTCONN)?;
             let find = |host_pid| host::take_socket(host_pid, peer);
             let end = holders.into_iter().find_map(find).ok_or(Errno::NOTCONN)?;
             // unix(7) resets the peer of who closes a socket with something unread in it.

@@ -404,6 +404,9 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("connections_leave_detours", |lab| {
         same_here(lab, include_str!("../programs/detours.py"), "")
     }),
+    Scenario::new("relays_left_behind_are_reset", |lab| {
+        same_here(lab, include_str!("../programs/reset_behind.py"), "")
+    }),
     Scenario::new("relayed_bytes_are_no_errors", |lab| odd(lab, "errors")),
     Scenario::new("streams_left_behind_do_not_seek", |lab| odd(lab, "unseekable")),
     Scenario::new("pipes_left_behind_are_teed", |lab| odd(lab, "teed")),

@@ -247,7 +247,9 @@ impl Local {
                 return 0;
             }
             relay.note_come();
-            rustix::net::send(&own, bytes, flags).unwrap_or(0)
+            rustix::net::send(&own, bytes, flags)
+                .inspect_err(|it| relay.note_error(*it))
+                .unwrap_or(0)
         }))
     }
 

@@ -115,6 +115,9 @@ async fn step(
             }
             None
         }
+        Next::Taken(taken) if taken.is_end() && relay.is_some_and(Relay::was_reset) => {
+            return Break(sending.give_up());
+        }
         Next::Taken(taken) if taken.is_end() => sending.note_end(),
         Next::Taken(taken) => {
             relay.iter().for_each(|relay| relay.note_sent());
@@ -355,7 +358,10 @@ async fn take_in(
                 biased;
                 written = Box::pin(local.write(piece, &[])) => match written {
                     Ok(count) => waiting.written(count, stream),
-                    Err(_) => return Received::ReaderGone,
+                    Err(errno) => {
+                        relay.note_error(errno);
+                        return Received::ReaderGone;
+                    }
                 },
                 () = relay.turn_from(now) => {}
             }
@@ -363,6 +369,7 @@ async fn take_in(
         }
         let flushes = now == Course::Ends && relay.is_switching();
         match now {
+            Course::Runs if has_ended && relay.was_reset() => return Received::Broken,
             Course::Runs if has_ended => return Received::Finished,
             Course::Ends if has_ended => return Received::Halted,
             // All that an earlier stream has brought is written.
