@@ -191,7 +191,14 @@ impl Dormant for Relay {
         match ended {
             None => return Some(self),
             Some(Ok(())) => {}
-            Some(Err(Failure::Socket(error))) => tracing::debug!(%error, "a led connection broke"),
+            Some(Err(Failure::Socket(error))) => {
+                self.side.reset.note(error.kind());
+                if self.side.reset.has_come() {
+                    // The socket would not tell it again.
+                    self.side.taking.note_loss();
+                }
+                tracing::debug!(%error, "a led connection broke");
+            }
             Some(Err(Failure::Peer)) => {
                 reset(&self.side.socket);
                 self.side.taking.note_loss();
@@ -340,7 +347,7 @@ async fn send_all(
         let next = async {
             tokio::select! {
                 biased;
-                () = side.taking.taken() => Some(Ok(Read::End)),
+                () = side.taking.taken(), if !side.reset.has_come() => Some(Ok(Read::End)),
                 read = socket.async_io(Interest::READABLE, || read(socket)) => Some(read),
                 _ = sender.closed() => None,
             }
@@ -357,6 +364,10 @@ async fn send_all(
             Ok(Read::End) if side.reset.has_come() => break io::ErrorKind::ConnectionReset.into(),
             Ok(Read::End) => {
                 sender.finish();
+                if side.taking.is_taken() {
+                    // The taker finds a reset, behind the bytes before it.
+                    return Ok(());
+                }
                 // Who has closed his socket answers what is still written with a reset.
                 tokio::select! {
                     failed = has_written => match failed {

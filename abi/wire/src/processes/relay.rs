@@ -22,7 +22,7 @@ pub enum StreamOpening {
     /// Pages of a process that still runs, for its draft; opened by its node.
     Slice(SliceHeader),
     /// Opened by the home of a socket, to the node that relays it. That halts and sends a byte. It goes on with the [`ObjectId`] that comes
-    /// then, or as before if the stream ends without one.
+    /// then, or as before if the stream is broken off. Any other end says that the connection is lost.
     Switch { object: u64 },
 }
 

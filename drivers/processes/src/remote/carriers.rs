@@ -283,10 +283,7 @@ impl Node {
             match ended.await {
                 Ok(Relayed::Halted(halted)) => socket = halted,
                 Ok(Relayed::Broken(fd)) if !has_hung_up(&fd) => {
-                    // unix(7) does not break off so.
-                    if rustix::net::connect_unspec(&fd).is_err() {
-                        self.reset_peer_of(fd, None).await;
-                    }
+                    self.break_off(fd).await;
                     break;
                 }
                 Ok(Relayed::Over | Relayed::Broken(_)) | Err(_) => break,
@@ -299,18 +296,30 @@ impl Node {
         }
     }
 
-    /// The same for whoever is expected, once it is known what has come for the socket by another way.
+    /// The same of one that has had another home, once it is known what has come for it by that way. Without that, or its holder, it is reset.
     pub(super) async fn carry_after(
         self: Arc<Node>,
         mut to_carry: ToCarry,
-        rest: oneshot::Receiver<Vec<u8>>,
+        rest: impl Future<Output = Option<Vec<u8>>>,
     ) {
-        let Ok(waiting) = rest.await else {
-            self.homes.carriers.end(to_carry.object);
-            return;
-        };
-        to_carry.socket.waiting = waiting;
-        self.carry(to_carry, None).await;
+        if let Some(waiting) = rest.await {
+            to_carry.socket.waiting = waiting;
+            let first = self.homes.carriers.next(to_carry.object, &to_carry.socket).await;
+            if first.is_some() {
+                self.runtime.spawn(self.clone().carry(to_carry, first));
+                return;
+            }
+        }
+        self.homes.carriers.end(to_carry.object);
+        self.break_off(to_carry.socket.fd).await;
+    }
+
+    /// Resets the peer of a socket.
+    async fn break_off(self: &Arc<Node>, socket: OwnedFd) {
+        // unix(7) does not break off so.
+        if rustix::net::connect_unspec(&socket).is_err() {
+            self.reset_peer_of(socket, None).await;
+        }
     }
 
     /// A socket that has come from a node waits for the relay of another one.

@@ -243,8 +243,12 @@ impl Node {
             let (stream, is_closed) = (stream.split(), std::future::ready(false));
             match relay_socket(socket, &relay, stream, orders, bearing, None, is_closed).await {
                 Ok(Relayed::Halted(halted)) => return relay.give_back(halted),
-                Ok(Relayed::Broken(fd)) => self.reset_peer_of(fd, Some(&relay)).await,
-                Ok(Relayed::Over) | Err(_) => {}
+                Ok(Relayed::Broken(fd)) => {
+                    relay.note_reset();
+                    self.reset_peer_of(fd, Some(&relay)).await;
+                }
+                Ok(Relayed::Over) => {}
+                Err(_) => relay.note_reset(),
             }
             if relay.connection().is_some() {
                 relay.linger(connections::closed(relay.file())).await;

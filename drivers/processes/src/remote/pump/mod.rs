@@ -31,7 +31,7 @@ use dunix_wire::processes::rehoming::FLUSHED_BYTES_MAX;
 use dunix_wire::processes::relay::Redirection;
 use local::{End, Local, READABLE, SOCKET_CHUNK, Taken, held};
 use pipe_end::PipeEnd;
-use rustix::net::{AddressFamily, Shutdown, sockopt};
+use rustix::net::{AddressFamily, SendFlags, Shutdown, sockopt};
 use rustix::pipe::PIPE_BUF;
 use std::collections::VecDeque;
 use std::ops::ControlFlow::{self, Break, Continue};
@@ -503,6 +503,11 @@ pub(super) async fn relay_socket(
         // Its peer only reads no more, and no end may follow.
         Received::ReaderGone if is_unix && !has_hung_up(&fd) => bearer.bear_refusal(),
         Received::ReaderGone | Received::Halted => {}
+    }
+    if ended == Received::Broken && relay.is_switching() {
+        // What has no room is dropped, as by the kernel's reset.
+        let flushed = std::mem::take(&mut waiting).into_bytes();
+        let _ = rustix::net::send(&fd, &flushed, SendFlags::DONTWAIT | SendFlags::NOSIGNAL);
     }
     // It could not flush.
     let _fixed = (ended == Received::ReaderGone).then(|| relay.fix());

@@ -147,8 +147,13 @@ impl Node {
             Some(names) => Some(self.extension.lead_with(names)?),
             None => None,
         };
-        let successors = match self.insist(detour.to, &call).await? {
-            ProcessesAnswer::Successors(all) if all.len() == talks.len() => all,
+        let successors = match self.insist(detour.to, &call).await {
+            Some(ProcessesAnswer::Successors(all)) if all.len() == talks.len() => all,
+            None if lead.is_some() => {
+                // That node may have sent its end of file before it died.
+                talks.iter_mut().for_each(MeshStream::finish);
+                return None;
+            }
             _ => return None,
         };
         drop(lead);

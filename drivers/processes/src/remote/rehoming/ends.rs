@@ -116,7 +116,7 @@ impl Node {
         // It was the lead's choice.
         let _ = sockopt::set_tcp_nodelay(&socket, false);
         set_all(&socket, image);
-        self.runtime.spawn(self.clone().carry_after(to_carry, rest));
+        self.runtime.spawn(self.clone().carry_after(to_carry, async move { rest.await.ok() }));
         Ok(vec![next])
     }
 
@@ -141,7 +141,7 @@ impl Node {
         for (socket, image) in sockets.iter().zip(images) {
             set_all(socket, image);
             let (next, to_carry) = self.expect_holder(from, socket, image)?;
-            self.runtime.spawn(self.clone().carry(to_carry, None));
+            self.runtime.spawn(self.clone().carry_after(to_carry, async { Some(Vec::new()) }));
             successors.push(next);
         }
         Ok(successors)

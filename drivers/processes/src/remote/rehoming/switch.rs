@@ -2,7 +2,8 @@
 //!
 //! ```text
 //!  the home opens a stream --> halted, and says so --it names the successor--> flushed --> a new relay, after what was flushed
-//!                                     `--it ends the stream--> goes on as it was
+//!                                     |--it breaks the stream off--> goes on as it was
+//!                                     `--it dies, or names nobody--> goes on, and takes an end of file for a reset
 //! ```
 //! To flush, a relay sends an end of file and keeps what comes until it gets one. The other end does the same, so all that lies between them sees a
 //! connection that is closed in order. A true end of file is still in its socket, and is sent again.
@@ -12,8 +13,9 @@
 use crate::node::Node;
 use crate::remote::{PendingRelay, Socket};
 use bytes::Bytes;
-use dunix_ids::{ObjectId, Pid};
-use dunix_transport::MeshStream;
+use dunix_ids::{NodeId, ObjectId};
+use dunix_transport::{MeshStream, StreamEnd};
+use dunix_wire::Topic;
 use dunix_wire::processes::ProcessesMessage;
 use dunix_wire::processes::relay::{Direction, Follows};
 use std::os::fd::OwnedFd;
@@ -39,29 +41,40 @@ impl Node {
         })?;
         let halt = relay.halt().await?;
         talk.send(Bytes::from_static(&[0])).await.ok()?;
-        let object: ObjectId = dunix_wire::decode(&talk.recv().await?).ok()?;
+        let named: Option<ObjectId> = talk.recv().await.and_then(|it| dunix_wire::decode(&it).ok());
+        let Some(object) = named else {
+            if talk.end() != Some(StreamEnd::Aborted) {
+                // The other end may have begun to flush.
+                relay.note_reset();
+            }
+            return None;
+        };
         switching.aim_at(object);
         drop(talk);
-        let flushed = halt.end_for().await;
+        let (flushed, direction, follows) = (halt.end_for(), Direction::Both, Follows::Halted);
+        // At once: the next home does not wait long. It sends nothing before it is admitted.
+        let opened = self.open_relay(object, pid, direction, follows).await;
+        let mut stream = opened.unwrap_or_else(|| broken_stream(object.home));
+        let flushed = flushed.await;
         self.tell(former.home, &ProcessesMessage::RelayClosed { object: former.serial });
         let socket = flushed.ok().or_else(closed_socket)?;
         let (end, orders) = (self.homes.note_end(&socket.fd), relay.again());
-        let (direction, follows) = (Direction::Both, Follows::Halted);
-        let stream = self.open_admitted(object, pid).await;
+        let _ = tokio::time::timeout(ADMITTED_WITHIN, stream.writable()).await;
         drop(switching);
         let pending = PendingRelay { object, direction, socket, end, relay, orders, follows };
-        self.runtime.spawn(self.clone().relay_both(pid, pending, stream));
+        self.runtime.spawn(self.clone().relay_both(pid, pending, Some(stream)));
         Some(())
-    }
-
-    async fn open_admitted(&self, object: ObjectId, pid: Pid) -> Option<MeshStream> {
-        let mut stream = self.open_relay(object, pid, Direction::Both, Follows::Halted).await?;
-        let _ = tokio::time::timeout(ADMITTED_WITHIN, stream.writable()).await;
-        Some(stream)
     }
 }
 
-/// Stands for one whose relay has ended meanwhile: the next home may have its last bytes, and waits for its end.
+/// Stands for one to a node that is gone: the process gets what was flushed, and then a reset.
+fn broken_stream(peer: NodeId) -> MeshStream {
+    let [stream, other] = MeshStream::pair(peer, Topic::Processes);
+    other.reset();
+    stream
+}
+
+/// Stands for one whose relay has ended meanwhile: the next home may have its last bytes, and waits for its end or its reset.
 fn closed_socket() -> Option<Socket> {
     Some(OwnedFd::from(UnixStream::pair().ok()?.0).into())
 }
