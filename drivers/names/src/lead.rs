@@ -153,8 +153,9 @@ impl Relay {
         let _ = socket.set_nodelay(true);
         let _ = sockopt::set_socket_oobinline(&socket, true);
         let name = (stream.peer(), connection);
-        let (reset, is_claimed, taking) = (Reset::default(), AtomicBool::new(false), Taking::new());
-        let side = Arc::new(Side { names, name, socket, reset, is_claimed, taking });
+        let (reset, is_claimed, has_urged) = Default::default();
+        let taking = Taking::new();
+        let side = Arc::new(Side { names, name, socket, reset, is_claimed, has_urged, taking });
         lock(&side.names.0.relayed).insert(key_of(&side.names, name), Arc::downgrade(&side));
         let (sender, mut receiver) = stream.split();
         receiver.set_taker(side.clone());
@@ -217,6 +218,8 @@ pub(crate) struct Side {
     reset: Reset,
     /// It has a [`Lead`](crate::Lead), or is taken.
     pub(crate) is_claimed: AtomicBool,
+    /// It has carried an urgent byte. The next one would have no place among those that are kept for a taker.
+    pub(crate) has_urged: AtomicBool,
     pub(crate) taking: Taking,
 }
 
@@ -290,6 +293,10 @@ pub(crate) fn side_of(names: &Names, name: Name) -> Option<Arc<Side>> {
 pub(crate) fn pass_urgent(names: &Names, name: Name, byte: u8) {
     let Some(side) = side_of(names, name) else { return };
     let socket = &side.socket;
+    side.has_urged.store(true, Ordering::Relaxed);
+    if !side.taking.write_kept(|kept| send(socket, kept, AT_ONCE) == Ok(kept.len())) {
+        return;
+    }
     let urge = || send(socket, &[byte], AT_ONCE | SendFlags::OOB);
     let with_room = |_| {
         let doubled = sockopt::socket_send_buffer_size(socket)?;
@@ -356,6 +363,7 @@ async fn send_all(
         match next {
             Ok(Read::Bytes(bytes)) => sender.send(bytes).await.map_err(|_| Failure::Peer)?,
             Ok(Read::Urgent(byte)) => {
+                side.has_urged.store(true, Ordering::Relaxed);
                 sender.drained().await.map_err(|_| Failure::Peer)?;
                 let (peer, connection) = side.name;
                 let passed = Box::pin(side.names.ask(peer, NameCall::Urgent(connection, byte)));

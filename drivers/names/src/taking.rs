@@ -31,6 +31,7 @@ impl Names {
         let side = names.filter_map(|name| side_of(self, name)).find(|side| {
             side.socket.local_addr().is_ok_and(|it| it == own)
                 && side.socket.peer_addr().is_ok_and(|it| it == peer)
+                && !side.has_urged.load(Ordering::Relaxed)
                 && !is_of_another_network(side.socket.as_fd())
         })?;
         if side.is_claimed.swap(true, Ordering::AcqRel) { None } else { Some(Lead(side)) }
@@ -112,6 +113,15 @@ impl Taking {
         }
     }
 
+    /// Has those written after all, by who says whether all had room; else they are lost. Returns whether further ones may follow.
+    pub(crate) fn write_kept(&self, write: impl FnOnce(&[u8]) -> bool) -> bool {
+        let mut state = lock(&self.0);
+        let State::Taken(rest) = &mut *state else { return true };
+        let kept = std::mem::take(&mut rest.bytes);
+        rest.taker = rest.taker.take().filter(|_| kept.is_empty() || write(&kept));
+        rest.taker.is_some()
+    }
+
     /// Some will never come.
     pub(crate) fn note_loss(&self) {
         if let State::Taken(rest) = &mut *lock(&self.0) {
@@ -125,6 +135,24 @@ impl Drop for Rest {
         if let Some(taker) = self.taker.take() {
             // He may have given up.
             let _ = taker.send(std::mem::take(&mut self.bytes));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nothing_overtakes_what_is_kept() {
+        for has_room in [true, false] {
+            let (taker, mut told) = oneshot::channel();
+            let rest = Box::new(Rest { bytes: b"before".to_vec(), taker: Some(taker) });
+            let taking = Taking(Mutex::new(State::Taken(rest)));
+            assert_eq!(taking.write_kept(|kept| kept == b"before" && has_room), has_room);
+            taking.keep(b"after");
+            drop(taking);
+            assert_eq!(told.try_recv().ok(), has_room.then(|| b"after".to_vec()));
         }
     }
 }

@@ -115,7 +115,7 @@ impl Carriers {
     }
 
     /// This side of a relay with a node.
-    fn relay(&self, object: u64, carrier: NodeId) -> Option<Arc<Relay>> {
+    pub(super) fn relay(&self, object: u64, carrier: NodeId) -> Option<Arc<Relay>> {
         let all = lock(&self.0);
         all.get(&object)
             .filter(|socket| socket.carrier == carrier)

@@ -442,7 +442,7 @@ impl Relay {
             if tokio::time::timeout(READ_WITHIN, &mut halting).await.is_ok() {
                 return Some(halt);
             }
-            if self.pump.load(Ordering::Relaxed) != FREE {
+            if self.is_waiting() {
                 break;
             }
         }
@@ -452,6 +452,10 @@ impl Relay {
     /// Its pump begins or ceases to do what ends only when somebody at the other side reads, which may be never.
     pub(super) fn set_waiting(&self, waits: bool) {
         self.pump.store(if waits { WAITS } else { FREE }, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_waiting(&self) -> bool {
+        self.pump.load(Ordering::Relaxed) != FREE
     }
 
     /// Somebody has given up waiting for that.

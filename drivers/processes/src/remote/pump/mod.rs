@@ -37,9 +37,10 @@ use std::collections::VecDeque;
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tokio::io::Interest;
 use tokio::sync::oneshot;
+use tokio::time::timeout;
 
 pub(crate) use edges::Edges;
 pub(crate) use local::watch;
@@ -49,6 +50,8 @@ pub(crate) use pipes::{receive_into, send_pipe};
 /// Bytes that a socket's relay has under way at a time: its process's next node is given what it has not read. Credit comes back by
 /// quarters of the window.
 const UNDER_WAY: u64 = STREAM_WINDOW_BYTES / 2;
+/// How long a flush waits for a reader, who may himself wait to write. Then the connection is reset.
+const ROOM_WITHIN: Duration = Duration::from_secs(30);
 
 /// Carries what comes out of a descriptor to the other node, until its end or the reader's, or until it is to take the way that is returned.
 /// The pump of a pipe is given back when that is empty.
@@ -389,11 +392,12 @@ async fn take_in(
             },
             mut message = borne.next() => {
                 // Its sender takes all before it for written.
-                if flushes
-                    && message.kind != BorneKind::Refusal
-                    && Box::pin(waiting.write_all(local, stream)).await.is_err()
-                {
-                    return Received::ReaderGone;
+                if flushes && message.kind != BorneKind::Refusal {
+                    match Box::pin(timeout(ROOM_WITHIN, waiting.write_all(local, stream))).await {
+                        Ok(Ok(())) => {}
+                        Ok(Err(_)) => return Received::ReaderGone,
+                        Err(_) => return Received::Broken,
+                    }
                 }
                 if message.sender.is_some() {
                     // It would write in this daemon's name.
@@ -492,7 +496,7 @@ pub(super) async fn relay_socket(
     };
     let halves = if receiver.is_refused() { Shutdown::Both } else { Shutdown::Write };
     drop((local, receiver));
-    let aborts = || !is_unix && sockopt::socket_linger(&fd) == Ok(Some(std::time::Duration::ZERO));
+    let aborts = || !is_unix && sockopt::socket_linger(&fd) == Ok(Some(Duration::ZERO));
     // socket(7): a close without time to linger resets.
     let is_aborted = ended == Received::Finished && aborts() && is_closed.await;
     let ended = if is_aborted { Received::Broken } else { ended };

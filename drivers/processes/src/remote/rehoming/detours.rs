@@ -17,13 +17,15 @@ use crate::node::Node;
 use crate::remote::Holders;
 use crate::remote::carriers::{FIRST_LOOK, Running};
 use crate::remote::drain::FOREVER;
+use crate::remote::hands::own_has_passengers;
 use crate::remote::homes::file_of;
-use crate::remote::watch::{OUT, ready_now};
+use crate::remote::watch::ready_now;
 use dunix_ids::NodeId;
 use dunix_transport::MeshStream;
 use dunix_wire::processes::rehoming::{ConnectedImage, ObjectImage};
 use dunix_wire::processes::{ProcessesAnswer, ProcessesCall, StreamOpening};
 use dunix_wire::{Topic, encode};
+use rustix::event::PollFlags;
 use rustix::io::ioctl_fionread;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -184,9 +186,15 @@ impl Node {
     fn image_of_detour(&self, detour: &Detour, is_emptied: bool) -> Option<ObjectImage> {
         let image = |end: &Running| -> Option<ConnectedImage> {
             let socket = self.homes.connections.get(end.serial)?;
+            let relay = self.homes.carriers.relay(end.serial, end.holder)?;
+            let ready = PollFlags::from_bits_retain(ready_now(&socket));
             let flows =
-                ready_now(&socket) & OUT != 0 && ioctl_fionread(&socket).ok()? <= UNREAD_MAX;
-            (flows || is_emptied).then_some(())?;
+                ready.contains(PollFlags::OUT) && ioctl_fionread(&socket).ok()? <= UNREAD_MAX;
+            // What goes beside the bytes would have the flush wait for their reader.
+            let bears = ready.contains(PollFlags::PRI)
+                || own_has_passengers(&socket)
+                || (relay.is_waiting() && !ready.contains(PollFlags::RDHUP));
+            (!bears && (flows || is_emptied)).then_some(())?;
             ends::image(self, &socket, end.holder)
         };
         match &detour.ends[..] {
