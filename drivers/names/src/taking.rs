@@ -6,7 +6,7 @@
 //! Invariant: a side has one [`Lead`] at a time, and none after it is taken. Who asks the other side to be taken holds his own: never are both.
 
 use crate::lead::{Side, side_of};
-use crate::{Names, lock};
+use crate::{Names, is_local, lock};
 use dunix_ids::NodeId;
 use dunix_linux::socket_options::is_of_another_network;
 use dunix_wire::{names::Connection, processes::rehoming::FLUSHED_BYTES_MAX};
@@ -26,6 +26,8 @@ impl Names {
     /// Finds the side whose socket has this name and this peer's.
     #[must_use]
     pub fn lead_with(&self, [own, peer]: [SocketAddr; 2]) -> Option<Lead> {
+        // A socket that stands for another machine may take any address.
+        (is_local(own.ip()) && is_local(peer.ip())).then_some(())?;
         let ways = [(own, peer), (peer, own)].map(|(server, client)| Connection { server, client });
         let names = self.0.mesh.peers().into_iter().flat_map(|it| ways.map(|way| (it.node, way)));
         let side = names.filter_map(|name| side_of(self, name)).find(|side| {
