@@ -38,6 +38,10 @@ const CLAIMED_WITHIN: Duration = Duration::from_secs(30);
 /// four times the age of the last; after so many it stays.
 pub(super) const FIRST_LOOK: Duration = Duration::from_millis(50);
 const LOOKS_MAX: u32 = 6;
+/// So many are left out for a socket's first relay: a change costs more than a short connection gains.
+const LOOKS_SPARED: u32 = 2;
+/// After so many there are further ones only as long as its ends talk.
+const IDLE_LOOKS_MAX: u32 = 4;
 
 /// The sockets, by the objects that they were.
 #[derive(Debug, Default)]
@@ -92,7 +96,7 @@ enum Next {
 impl Carriers {
     fn begin(&self, object: u64, carrier: NodeId, relay: Arc<Relay>) {
         let (heirs, halts, complete, next) = (Vec::new(), 0, None, Next::Unknown);
-        let (since, looks) = (Instant::now(), 0);
+        let (since, looks) = (Instant::now(), LOOKS_SPARED);
         let socket = Carried { relay, carrier, heirs, halts, complete, next, since, looks };
         lock(&self.0).insert(object, socket);
     }
@@ -109,6 +113,9 @@ impl Carriers {
         let look = |(serial, socket): (&u64, &mut Carried)| {
             let is_due = socket.due().is_some_and(|due| due <= now);
             socket.looks += u32::from(is_due);
+            if is_due && socket.relay.take_answers() == 0 && socket.looks >= IDLE_LOOKS_MAX {
+                socket.looks = LOOKS_MAX;
+            }
             Running { serial: *serial, holder: socket.carrier, age: now - socket.since, is_due }
         };
         all.iter_mut().filter(|(_, socket)| socket.heirs.is_empty()).map(look).collect()
@@ -457,6 +464,24 @@ mod tests {
     fn by(node: NodeId) -> Carrier {
         let [stream, _] = MeshStream::pair(NODES[0], Topic::Processes);
         Carrier { node, pid: Pid::INIT, stream }
+    }
+
+    #[test]
+    fn a_new_socket_is_looked_at_twice_unless_its_ends_talk() {
+        for (talks, looks) in [(false, 2), (true, 4)] {
+            let (carriers, ..) = halted(b"");
+            let relay = carriers.relay(SOCKET, NODES[0]).unwrap();
+            for _ in 0..looks {
+                let pause = carriers.next_look().unwrap();
+                lock(&carriers.0).get_mut(&SOCKET).unwrap().since -= pause;
+                if talks {
+                    relay.note_sent();
+                    relay.note_come();
+                }
+                assert!(carriers.look()[0].is_due);
+            }
+            assert_eq!(carriers.next_look(), None);
+        }
     }
 
     #[tokio::test]
