@@ -13,8 +13,6 @@ use std::time::Duration;
 /// An option's level, its name and its value, as setsockopt(2) takes them.
 pub type Setting = (i32, i32, Vec<u8>);
 
-/// Ports below need a capability (ip(7)).
-pub const FIRST_PLAIN_PORT: u16 = 1024;
 /// Most bytes of a listed option (`struct timeval`, `TCP_CA_NAME_MAX`).
 const VALUE_BYTES_MAX: usize = 16;
 /// Most groups that [`peer_of`] tells; with more it tells nothing.

@@ -4,7 +4,6 @@
 
 use dunix_guest_abi::doorbell::{IS_BOUND, OP_BIND, OP_BOUND, OP_CONNECT, OP_SEND};
 use dunix_ids::NodeId;
-use dunix_linux::socket_options::FIRST_PLAIN_PORT;
 use dunix_linux::{Errno, Result, plain_calls, socket_options};
 use dunix_names::{Kind, Names, NamesError, is_own};
 use dunix_processes::{DoorbellCall, Lead, PortCall};
@@ -16,6 +15,8 @@ use tokio::sync::oneshot;
 
 /// Bytes of the greatest address that matters here (`struct sockaddr_in6`).
 const ADDRESS_BYTES_MAX: usize = 28;
+/// Ports below need a capability (ip(7)).
+const FIRST_PLAIN_PORT: u16 = 1024;
 
 /// A led connection, for the driver of processes.
 pub(super) struct Led(pub(super) dunix_names::Lead);

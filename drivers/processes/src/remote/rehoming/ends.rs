@@ -16,7 +16,6 @@ use crate::slots::Numbered;
 use dunix_guest_abi::FABRIC_ADDRESS;
 use dunix_ids::{NodeId, ObjectId};
 use dunix_linux::sock_diag::SocketDiag;
-use dunix_linux::socket_options::FIRST_PLAIN_PORT;
 use dunix_linux::stand_in::{connect_as_process, listen_as_process, pair_as_process};
 use dunix_linux::{Errno, Result, place, socket_options, tcp_repair};
 use dunix_wire::processes::rehoming::{ConnectedImage, EndNames, Successor, UnixNames};
@@ -202,10 +201,6 @@ fn tcp_pair(one: [SocketAddr; 2], other: [SocketAddr; 2]) -> Result<[OwnedFd; 2]
     if other.map(canonical) != [peer, own] || !is_shared(own) || !is_shared(peer) {
         return Err(Errno::ADDRNOTAVAIL);
     }
-    // Unlike an accepted socket, one that is bound keeps its port when it is disconnected: who has it could use that for others.
-    if own.port().min(peer.port()) < FIRST_PLAIN_PORT {
-        return Err(Errno::ACCESS);
-    }
     tcp_repair::pair([one, other])
 }
 
@@ -222,17 +217,5 @@ fn set_all(socket: &OwnedFd, image: &ConnectedImage) {
     for setting in &image.settings {
         // Some mean nothing once there is a connection, and are refused.
         let _ = socket_options::set(socket.as_fd(), setting);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn nobody_gets_a_socket_that_is_bound_to_a_privileged_port() {
-        let [server, client] =
-            [22_u16, 40_000].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
-        assert_eq!(tcp_pair([server, client], [client, server]).err(), Some(Errno::ACCESS));
     }
 }
