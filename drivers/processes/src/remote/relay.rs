@@ -45,7 +45,6 @@ pub(crate) struct Relay {
     aim: Mutex<Aim>,
     /// It is done, but the process has its end yet, and may ask for the connection's names.
     lingers: AtomicBool,
-    was_reset: AtomicBool,
     standing: Monitor<Standing>,
     /// [`FREE`], [`WAITS`] or [`OVERDUE`].
     pump: AtomicU8,
@@ -72,6 +71,8 @@ struct Aim {
     beyond: Option<Box<ObjectId>>,
     /// How many [count on it](Fixed).
     fixed: u32,
+    /// Its way has [lost bytes](Relay::note_reset).
+    was_reset: bool,
 }
 
 /// A relay that keeps to its pipe or socket while this lasts: heirs are told of that.
@@ -202,9 +203,14 @@ impl Relay {
             channels: Mutex::new(Channels { orders: asked.0.clone(), ended: None }),
             is_done,
             file,
-            aim: Mutex::new(Aim { stands_for, behind: 0, beyond: beyond.map(Box::new), fixed: 0 }),
+            aim: Mutex::new(Aim {
+                stands_for,
+                behind: 0,
+                beyond: beyond.map(Box::new),
+                fixed: 0,
+                was_reset: false,
+            }),
             lingers: AtomicBool::new(false),
-            was_reset: AtomicBool::new(false),
             standing: Monitor::new(Standing::default()),
             pump: AtomicU8::new(FREE),
             is_asking,
@@ -356,16 +362,16 @@ impl Relay {
 
     /// Bytes of its connection may be lost: an end of file, either way, is passed on as a reset from now on.
     pub(super) fn note_reset(&self) {
-        self.was_reset.store(true, Ordering::Release);
+        lock(&self.aim).was_reset = true;
     }
 
     /// A write to its socket has failed. The kernel tells of a reset once: a read finds the end afterwards, as if all had come.
     pub(super) fn note_error(&self, errno: Errno) {
-        self.was_reset.fetch_or(errno == Errno::CONNRESET, Ordering::Release);
+        lock(&self.aim).was_reset |= errno == Errno::CONNRESET;
     }
 
     pub(super) fn was_reset(&self) -> bool {
-        self.was_reset.load(Ordering::Acquire)
+        lock(&self.aim).was_reset
     }
 
     /// Something is on its way to the other end.
