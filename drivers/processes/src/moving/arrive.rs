@@ -143,6 +143,10 @@ impl Arrival {
         self.shell.hall.host_pid
     }
 
+    pub(super) fn image(&self) -> &ResidentImage {
+        &self.image
+    }
+
     /// Bytes of pages that have come.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes

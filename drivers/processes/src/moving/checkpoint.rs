@@ -9,7 +9,7 @@
 //! ```
 //! An asker that leaves gets nothing, and the process goes on. Everything waits for a bounded time.
 
-use super::files::{look_up, root_of};
+use super::files::{look_up, open_again, root_of};
 use super::freeze::{give_all_back, thaw_all};
 use super::joined::{SHARED, Streams, join};
 use super::objects::Journey;
@@ -29,13 +29,13 @@ use dunix_wire::checkpoint::{
 };
 use dunix_wire::processes::image::{DescriptorKind, RemoteKind};
 use dunix_wire::processes::rehoming::ListenerImage;
-use dunix_wire::processes::resident::{Backing, ResidentImage};
+use dunix_wire::processes::resident::{Backing, FileImage, ResidentImage};
 use dunix_wire::processes::{
     DescriptorImage, Errno, MoveId, PagesHeader, ProcessRecord, Refusal, StreamOpening,
 };
 use dunix_wire::{Malformed, Topic, decode, encode};
 use rustix::fs::ResolveFlags;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, Metadata};
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
@@ -318,7 +318,9 @@ impl Node {
             resident.held_bytes += imaged.copied_bytes;
         }
         let locks = imaged.locks.get(&host_pid).cloned().unwrap_or_default();
-        let (files, resident) = files_of(self, host_pid, resident).await?;
+        let are_guarded = !imaged.locks.is_empty() || !resident.locks.is_empty();
+        let (files, mut resident) = files_of(self, host_pid, resident, are_guarded).await?;
+        forget_numbers(&mut resident);
         let taken_seconds = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |t| t.as_secs());
         let description =
             Description { record, node: self.id, taken_seconds, streams, files, listeners, locks };
@@ -431,15 +433,6 @@ fn stand_alone(
     image: &mut ResidentImage,
     find_place: impl Fn(&mut DescriptorImage, u32) -> Result<Place, Refusal>,
 ) -> Result<(Vec<StreamImage>, Vec<HeldListener>), Refusal> {
-    image.undrained.clear();
-    // Numbers may change when the fabric starts again.
-    image.cwd_inode = None;
-    image.program = None;
-    for mapping in &mut image.mappings {
-        if let Backing::Private { file, .. } | Backing::Shared { file, .. } = &mut mapping.backing {
-            file.inode = None;
-        }
-    }
     let (mut streams, mut listeners) = (Vec::new(), Vec::new());
     let (mut kept, mut places) = (Vec::<DescriptorImage>::new(), Vec::<Place>::new());
     for mut descriptor in std::mem::take(&mut image.descriptors) {
@@ -472,6 +465,18 @@ fn stand_alone(
     }
     image.descriptors = kept;
     Ok((streams, listeners))
+}
+
+/// They may change when the fabric starts again.
+fn forget_numbers(image: &mut ResidentImage) {
+    image.undrained.clear();
+    image.cwd_inode = None;
+    image.program = None;
+    for mapping in &mut image.mappings {
+        if let Backing::Private { file, .. } | Backing::Shared { file, .. } = &mut mapping.backing {
+            file.inode = None;
+        }
+    }
 }
 
 /// The place of what a move would leave at this node.
@@ -550,19 +555,26 @@ fn flags_of(kind: &DescriptorKind) -> u32 {
 }
 
 /// Names the files of an image by more than their paths. Looks into the tree, which may wait for this runtime's
-/// threads: elsewhere.
+/// threads: elsewhere. `are_guarded`: a process of the image has a lock, which may be meant for any of them, as a database's is for its log.
 async fn files_of(
     node: &Arc<Node>,
     host_pid: u32,
     image: ResidentImage,
+    are_guarded: bool,
 ) -> Result<(Vec<FileIdentity>, ResidentImage), Refusal> {
+    let ours = node.clone();
     let looked = node.runtime.spawn_blocking(move || {
         // Better refused now, while the process lives, than when it is to come back.
         look_at(host_pid, &image, &image.cwd)?;
-        let files = named_files(&image)
-            .into_iter()
-            .map(|(path, counts)| Ok(identity_of(path, &look_at(host_pid, &image, path)?, counts)))
-            .collect::<Result<Vec<_>, Refusal>>()?;
+        if are_guarded {
+            write_back(&ours, host_pid, &image)?;
+        }
+        let mut files: Vec<FileIdentity> = Vec::new();
+        for (path, mut counts) in named_files(&image) {
+            let metadata = look_at(host_pid, &image, path)?;
+            counts.content |= are_guarded && metadata.is_file();
+            files.push(identity_of(path, &metadata, counts));
+        }
         Ok((files, image))
     });
     let (files, image) = looked.await.unwrap_or(Err(Refusal::Ended))?;
@@ -570,6 +582,22 @@ async fn files_of(
         0..=NAMED_MAX => Ok((files, image)),
         _ => Err(Refusal::TooLarge { what: "it has too many files".into() }),
     }
+}
+
+/// Syncs the files that a process of this host has mapped, and may write so: only then their dates tell of what was stored. Blocks on the tree.
+pub(super) fn write_back(node: &Node, host_pid: u32, image: &ResidentImage) -> Result<(), Refusal> {
+    let written = image.mappings.iter().filter_map(|mapping| match &mapping.backing {
+        Backing::Shared { file, writable: true, .. } => Some((file.path.clone(), file.inode?)),
+        _ => None,
+    });
+    for (path, inode) in written.collect::<BTreeSet<(Vec<u8>, u64)>>() {
+        let file = FileImage { path, inode, flags: 0, offset: 0 };
+        root_of(host_pid)
+            .and_then(|root| open_again(&file, node.arena.meant(inode), &root))
+            .and_then(rustix::fs::fsync)
+            .map_err(|errno| differs(&file.path, &format!("cannot be synced: {errno}")))?;
+    }
+    Ok(())
 }
 
 /// What must be the same of a file.
@@ -618,8 +646,16 @@ pub(super) fn check_files(
         if now.inode != file.inode {
             return Err(differs(&file.path, "is another one than when the image was taken"));
         }
-        if now.content != file.content {
-            return Err(differs(&file.path, "has been changed since the image was taken"));
+        if let Some(FileContent { bytes, modified_ns }) = file.content
+            && now.content != file.content
+        {
+            let date = Duration::from_nanos(modified_ns);
+            let what = format!(
+                "has been changed since the image was taken ({bytes} bytes then, of @{}.{:09})",
+                date.as_secs(),
+                date.subsec_nanos()
+            );
+            return Err(differs(&file.path, &what));
         }
         numbers.insert(file.path.as_slice(), metadata.ino());
     }

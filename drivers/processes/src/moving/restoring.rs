@@ -7,6 +7,7 @@
 //! ```
 //! Nothing of them runs before the last byte of the image has been seen and found sound, and they have their locks and ports again.
 
+use super::checkpoint::{check_files, write_back};
 use super::pager::Incoming;
 use super::script::host;
 use super::{Arrival, Made, rights};
@@ -21,7 +22,8 @@ use dunix_proc_table::{KillTarget, SIGCONT};
 use dunix_transport::{MeshStream, StreamSender};
 use dunix_wire::Topic;
 use dunix_wire::checkpoint::{
-    Description, ImageError, ImageReader, PROCESSES_MAX, Section, StreamImage, decode_description,
+    Description, DescriptionLock, FileIdentity, ImageError, ImageReader, PROCESSES_MAX, Section,
+    StreamImage, decode_description,
 };
 use dunix_wire::processes::moving::THREADS_MAX;
 use dunix_wire::processes::resident::{Common, MemoryKind, ResidentImage};
@@ -34,6 +36,7 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinHandle;
 
 /// Versions that one second is worth: a process that comes back counts on from the date, above all that was ever told
 /// of it.
@@ -111,37 +114,7 @@ impl Processes {
     ) -> Boxed<'_, Result<RunHandle, RestoreError>> {
         Box::pin(async move {
             let node = &self.0;
-            let mut image = Image { reader: ImageReader::default(), parts, ahead: None };
-            let (mut coming, mut objects) = (Vec::new(), None);
-            let (mut listeners, mut claims) = (Listeners::default(), Vec::new());
-            while let Some((description, resident)) = image.head().await? {
-                // Zombies count, too.
-                if coming.iter().map(|one: &Coming| one.claimed.len()).sum::<usize>()
-                    >= PROCESSES_MAX
-                {
-                    return Err(Refusal::Protocol.into());
-                }
-                let shared = match &objects {
-                    Some(shared) => Arc::clone(shared),
-                    None => objects.insert(make_shared(node, &resident).await?).clone(),
-                };
-                let locks = description.locks.clone();
-                let head = (description, resident);
-                let (one, rest) =
-                    node.restore_one(&spec, head, shared, &mut listeners, image).await?;
-                let (host_pid, mapped) = (one.arrival.host_pid(), one.arrival.shared_files());
-                claims.push(FileClaims { pid: one.record.pid, host_pid, locks, mapped });
-                coming.push(one);
-                image = rest;
-            }
-            objects.ok_or(Refusal::Protocol)?.seal()?;
-            for its in claims {
-                its.take(node).await?;
-            }
-            listeners.listen(node).await?;
-            let users: Vec<u32> = coming.iter().flat_map(|one| users_of(&one.record)).collect();
-            node.borrow_room_for(&users).await.map_err(|_| no_room())?;
-            let handle = node.let_in(coming, &users, spec.terminal)?;
+            let handle = node.restore_all(&spec, parts).await?;
             if let Some(to) = spec.node.filter(|to| *to != node.id) {
                 // How it went is in its story, and on events.
                 let wish = MoveWish { safe: true, company: Company::Family, ..MoveWish::default() };
@@ -190,6 +163,29 @@ struct Coming {
     record: ProcessRecord,
     arrival: Arrival,
     claimed: Vec<Claimed>,
+    locks: Vec<DescriptionLock>,
+    files: Vec<FileIdentity>,
+}
+
+impl Coming {
+    fn has_locks(&self) -> bool {
+        !self.locks.is_empty() || !self.arrival.image().locks.is_empty()
+    }
+
+    fn claims(&self) -> FileClaims {
+        let (host_pid, mapped) = (self.arrival.host_pid(), self.arrival.shared_files());
+        FileClaims { pid: self.record.pid, host_pid, locks: self.locks.clone(), mapped }
+    }
+
+    /// Looks at its files once more. Until it had its locks, others were free to change them.
+    fn check_again(&self, node: &Arc<Node>) -> JoinHandle<Result<(), Refusal>> {
+        let (ours, files) = (node.clone(), self.files.clone());
+        let (host_pid, image) = (self.arrival.host_pid(), self.arrival.image().clone());
+        node.runtime.spawn_blocking(move || {
+            write_back(&ours, host_pid, &image)?;
+            check_files(host_pid, &files, image).map(drop)
+        })
+    }
 }
 
 /// An image that is being read.
@@ -356,6 +352,45 @@ impl Drop for Claimed {
 }
 
 impl Node {
+    /// Makes the processes of an image, and lets them run.
+    async fn restore_all(
+        self: &Arc<Node>,
+        spec: &RestoreSpec,
+        parts: mpsc::Receiver<Vec<u8>>,
+    ) -> Result<RunHandle, RestoreError> {
+        let mut image = Image { reader: ImageReader::default(), parts, ahead: None };
+        let (mut coming, mut objects) = (Vec::<Coming>::new(), None::<Arc<Made>>);
+        let mut listeners = Listeners::default();
+        while let Some(head) = image.head().await? {
+            // Zombies count, too.
+            if coming.iter().map(|one| one.claimed.len()).sum::<usize>() >= PROCESSES_MAX {
+                return Err(Refusal::Protocol.into());
+            }
+            let shared = match &objects {
+                Some(shared) => Arc::clone(shared),
+                None => objects.insert(make_shared(self, &head.1).await?).clone(),
+            };
+            let (one, rest) = self.restore_one(spec, head, shared, &mut listeners, image).await?;
+            coming.push(one);
+            image = rest;
+        }
+        objects.ok_or(Refusal::Protocol)?.seal()?;
+        for one in &mut coming {
+            let claims = one.claims();
+            claims.take(self).await?;
+        }
+        if coming.iter().any(Coming::has_locks) {
+            for one in &mut coming {
+                let checked = one.check_again(self);
+                checked.await.unwrap_or(Err(Refusal::ShuttingDown))?;
+            }
+        }
+        listeners.listen(self).await?;
+        let users: Vec<u32> = coming.iter().flat_map(|one| users_of(&one.record)).collect();
+        self.borrow_room_for(&users).await.map_err(|_| no_room())?;
+        Ok(self.let_in(coming, &users, spec.terminal)?)
+    }
+
     /// Makes ready the next process of an image; returns what follows it there.
     async fn restore_one(
         self: &Arc<Node>,
@@ -373,6 +408,7 @@ impl Node {
         let claimed = claiming.await.map_err(|_| Refusal::ShuttingDown)??;
         resident.is_pinned = spec.node.is_some();
         resident.reason = "it was restored here".into();
+        let (locks, files) = (description.locks.clone(), description.files.clone());
         let mut given = given(description, spec)?;
         given.add_listeners(self, listeners)?;
         let [near, far] = MeshStream::pair(self.id, Topic::Processes);
@@ -381,7 +417,7 @@ impl Node {
         match Arrival::restore(self, &record, resident, objects, given, pages).await {
             Ok(arrival) => {
                 let rest = feeding.await.map_err(|_| Refusal::ShuttingDown)??;
-                Ok((Coming { record, arrival, claimed }, rest))
+                Ok((Coming { record, arrival, claimed, locks, files }, rest))
             }
             // What is wrong with the image explains it best.
             Err(refusal) => match tokio::time::timeout(FEED_WAIT, feeding).await {

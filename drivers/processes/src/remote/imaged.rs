@@ -40,7 +40,7 @@ pub(crate) enum Fate {
 #[derive(Default)]
 pub(crate) struct Imaged {
     pub(crate) fates: BTreeMap<Number, Fate>,
-    /// By the host number of one who has the description.
+    /// By the host number of one who has the description. Empty only if nobody has a lock of any sort.
     pub(crate) locks: BTreeMap<u32, Vec<DescriptionLock>>,
     /// Of the files without a name.
     pub(crate) copied_bytes: u64,

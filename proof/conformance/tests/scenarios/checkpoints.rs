@@ -24,6 +24,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("a_job_that_is_stopped_comes_back_continued", job_comes_back_continued),
     Scenario::new("what_an_image_cannot_hold_is_refused", what_an_image_cannot_hold_is_refused),
     Scenario::new("locks_listeners_and_nameless_files_come_back", what_servers_hold_comes_back),
+    Scenario::new("a_lock_comes_back_over_unchanged_files_only", locks_want_unchanged_files),
     Scenario::new("damaged_images_are_refused", damaged_images_are_refused),
     Scenario::new("links_lead_an_image_nowhere", links_lead_an_image_nowhere),
     Scenario::new("an_image_gives_no_rights", an_image_gives_no_rights),
@@ -416,6 +417,42 @@ fn what_servers_hold_comes_back(lab: &Lab) -> Verdict {
     let mut back = Run::spawn(lab, &["restore", image.path()])?;
     expect("from the image", back.ask("")?.as_str(), "all is there")?;
     expect("its status", back.end()?, 0)
+}
+
+/// The lock is a child's, and of another file.
+fn locks_want_unchanged_files(lab: &Lab) -> Verdict {
+    const GUARDED: &str = "
+import fcntl, mmap, os, sys
+os.mkdir(sys.argv[1]), os.chdir(sys.argv[1])
+hear, say = os.pipe()
+if not os.fork():
+    fcntl.lockf(os.open('lock', 66), 2), os.write(say, b'x'), os.read(0, 1), os._exit(0)
+log, index = os.open('log', 66), os.open('index', 66)
+os.write(index, b'a'), os.read(hear, 1)
+mapped = mmap.mmap(index, 0)
+mapped[0] = 1
+print(os.getpid(), flush=True), os.wait()
+";
+    let (image, folder) = (Image::new(lab, "guarded"), lab.folder("guarded"));
+    let run = Run::start(lab, &["run", "--local", "--", "python3", "-c", GUARDED, &folder])?;
+    let take = ["checkpoint", "--stop", "--with-children", &run.pid, image.path()];
+    done("dunix checkpoint", lab.dunix(&take)?)?;
+    expect("its status when it was stopped", run.end()?, 137)?;
+    // The second is in this node's pages alone, and no date tells of it yet.
+    for (name, change) in
+        [("log", "os.write(it, b'x')"), ("index", "m = mmap.mmap(it, 0); m[0] = 2")]
+    {
+        let program = format!(
+            "import mmap, os; os.chdir('{folder}'); os.system('cp -p {name} old'); \
+             it = os.open('{name}', 2); {change}; print(flush=True); os.read(0, 1); \
+             os.execlp('cp', 'cp', '-p', 'old', '{name}')"
+        );
+        let other = Run::start(lab, &["run", "--local", "--", "python3", "-c", &program])?;
+        let words = format!("{name} has been changed");
+        refused(&lab.dunix(&["restore", image.path()])?, 125, &words)?;
+        expect("putting it back", other.end()?, 0)?;
+    }
+    expect("its status", Run::spawn(lab, &["restore", image.path()])?.end()?, 0)
 }
 
 /// Refusals have the names and words of moves, and the process goes on.
