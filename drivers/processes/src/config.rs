@@ -419,6 +419,8 @@ impl PortCall {
     /// ([`IS_BOUND`](dunix_guest_abi::doorbell::IS_BOUND)), or gives its errno; one that is dropped
     /// goes on.
     pub fn conclude(self, result: Result<u32, Errno>) {
+        // Who closes it next frees its port.
+        drop(self.socket);
         // The caller's node may be gone.
         let _ = self.answer.send(result);
     }

@@ -338,6 +338,9 @@ impl Maker {
         let (shell, pages) = tokio::join!(shell, pages);
         let ((mut shell, laid, bytes_ahead), mut pages) = (shell?, pages?);
         let hall = shell.hall.clone();
+        if let Some(given) = &self.given {
+            given.shells.note(hall.clone());
+        }
         let spawned = Instant::now();
         self.limit_to_asker(&hall).await?;
         // With the numbers of its files, if it comes from a file.

@@ -20,7 +20,7 @@ use rustix::fs::{
 use std::collections::BTreeSet;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::sync::{Arc, Mutex};
-use tokio::sync::OnceCell;
+use tokio::sync::{OnceCell, oneshot};
 
 /// Such files of frozen processes.
 #[derive(Debug, Default)]
@@ -126,6 +126,11 @@ impl OpenedFiles {
         let files = lock(&self.0);
         let opened = files.get(file as usize).and_then(|(place, _)| place.get());
         rustix::io::fcntl_dupfd_cloexec(opened.ok_or(Errno::PROTO)?.as_fd(), 0)
+    }
+
+    /// Each ends when this daemon has closed one.
+    pub(super) fn closed(&self) -> Vec<oneshot::Receiver<()>> {
+        lock(&self.0).iter().filter_map(|(place, _)| place.get()).map(Aside::closed).collect()
     }
 
     /// All have theirs.

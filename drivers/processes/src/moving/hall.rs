@@ -69,6 +69,13 @@ impl Hall {
         lock(&self.inside).has_ended
     }
 
+    /// Waits until the host process has ended; nobody else may wait for a [change](Hall::changed).
+    pub(super) async fn ended(&self) {
+        while !self.has_ended() {
+            self.changed.notified().await;
+        }
+    }
+
     /// Waits for the end of the script that is published next.
     pub(crate) fn expect_done(&self) -> oneshot::Receiver<()> {
         let (sender, done) = oneshot::channel();

@@ -8,11 +8,12 @@
 //! Nothing of them runs before the last byte of the image has been seen and found sound, and they have their locks and ports again.
 
 use super::checkpoint::{check_files, write_back};
+use super::hall::Hall;
 use super::pager::Incoming;
 use super::script::host;
 use super::{Arrival, Made, rights};
 use crate::call::wire_errno;
-use crate::node::{KILLED, Node, Pending, RootEnd};
+use crate::node::{KILLED, Node, Pending, RootEnd, lock};
 use crate::remote::{FileClaims, Late, Listeners, Rebuilt};
 use crate::run::RunHandle;
 use crate::{Boxed, Processes};
@@ -33,7 +34,7 @@ use dunix_wire::processes::{
     Rusage,
 };
 use std::os::fd::OwnedFd;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
@@ -47,6 +48,8 @@ const FEED_WAIT: Duration = Duration::from_secs(1);
 /// How long a number may be in use still: who gives numbers hears of an end a little later than who waited for it.
 const FREED_WITHIN: Duration = Duration::from_secs(1);
 const FREED_PAUSE: Duration = Duration::from_millis(10);
+/// How long the end of shells or of descriptors is waited for; then their locks and ports may outlast a refusal.
+const ENDED_WITHIN: Duration = Duration::from_secs(10);
 
 /// What to restore a process with.
 #[derive(Debug)]
@@ -76,6 +79,7 @@ pub(super) struct Given {
     pub(super) close_on_exec: Vec<i32>,
     pub(super) description: Description,
     pub(super) asker: rights::Asker,
+    pub(super) shells: Shells,
 }
 
 impl Given {
@@ -101,12 +105,30 @@ impl Given {
     }
 }
 
+/// The host processes that were taken for an image. They have its locks, ports and mappings until they have ended.
+#[derive(Clone, Default)]
+pub(super) struct Shells(Arc<Mutex<Vec<Arc<Hall>>>>);
+
+impl Shells {
+    pub(super) fn note(&self, hall: Arc<Hall>) {
+        lock(&self.0).push(hall);
+    }
+
+    /// Waits for the end of all, which have been killed.
+    async fn ended(&self) {
+        let halls = std::mem::take(&mut *lock(&self.0));
+        for hall in halls {
+            hall.ended().await;
+        }
+    }
+}
+
 impl Processes {
     /// Makes the processes of an image, whose parts come by `parts`: the first one a root of this node. They run when this returns; with
     /// [`RestoreSpec::node`] they have been moved there, if they could be. Dropping the future undoes all, or ends them if they run already.
     ///
     /// # Errors
-    /// What is wrong with the image, or why they cannot live here.
+    /// What is wrong with the image, or why they cannot live here. Their locks and ports are free again.
     pub fn restore(
         &self,
         spec: RestoreSpec,
@@ -114,7 +136,14 @@ impl Processes {
     ) -> Boxed<'_, Result<RunHandle, RestoreError>> {
         Box::pin(async move {
             let node = &self.0;
-            let handle = node.restore_all(&spec, parts).await?;
+            let handle = {
+                let shells = Shells::default();
+                let restored = node.restore_all(&spec, parts, &shells).await;
+                if restored.is_err() {
+                    let _ = tokio::time::timeout(ENDED_WITHIN, shells.ended()).await;
+                }
+                restored?
+            };
             if let Some(to) = spec.node.filter(|to| *to != node.id) {
                 // How it went is in its story, and on events.
                 let wish = MoveWish { safe: true, company: Company::Family, ..MoveWish::default() };
@@ -148,6 +177,16 @@ async fn make_shared(node: &Arc<Node>, first: &ResidentImage) -> Result<Arc<Made
     }
     let made = Made::make(node, node.id, &common).await?;
     Ok(Arc::new(made.limited_to(node.policy.memory_free())))
+}
+
+/// Leaves what they share to the processes: a lock that they get from now on ends with their own descriptors.
+async fn seal(objects: Arc<Made>) -> Result<(), Refusal> {
+    let (files, deadline) = (objects.files.closed(), tokio::time::Instant::now() + ENDED_WITHIN);
+    objects.seal()?;
+    for closed in files {
+        let _ = tokio::time::timeout_at(deadline, closed).await;
+    }
+    Ok(())
 }
 
 /// Whether any of it is had by a name or a number, and so may be anybody's. No checkpoint writes that.
@@ -317,7 +356,7 @@ fn no_room() -> Refusal {
     Refusal::Host { errno: Errno::EAGAIN, doing: "counting it for `dunix limit`".into() }
 }
 
-fn given(description: Description, spec: &RestoreSpec) -> Result<Given, Refusal> {
+fn given(description: Description, spec: &RestoreSpec, shells: Shells) -> Result<Given, Refusal> {
     let doing = "giving it standard streams";
     let close_on_exec = description.streams.iter().filter(|s| s.cloexec).map(|s| s.fd).collect();
     let mut descriptors = Vec::new();
@@ -330,7 +369,7 @@ fn given(description: Description, spec: &RestoreSpec) -> Result<Given, Refusal>
             descriptors.push((fd, numbers));
         }
     }
-    Ok(Given { descriptors, close_on_exec, description, asker: spec.asker.clone() })
+    Ok(Given { descriptors, close_on_exec, description, asker: spec.asker.clone(), shells })
 }
 
 /// Numbers that are ours for a process that is not here yet. Dropped, they are free again.
@@ -357,6 +396,7 @@ impl Node {
         self: &Arc<Node>,
         spec: &RestoreSpec,
         parts: mpsc::Receiver<Vec<u8>>,
+        shells: &Shells,
     ) -> Result<RunHandle, RestoreError> {
         let mut image = Image { reader: ImageReader::default(), parts, ahead: None };
         let (mut coming, mut objects) = (Vec::<Coming>::new(), None::<Arc<Made>>);
@@ -370,11 +410,12 @@ impl Node {
                 Some(shared) => Arc::clone(shared),
                 None => objects.insert(make_shared(self, &head.1).await?).clone(),
             };
-            let (one, rest) = self.restore_one(spec, head, shared, &mut listeners, image).await?;
+            let (one, rest) =
+                self.restore_one(spec, head, shared, &mut listeners, shells, image).await?;
             coming.push(one);
             image = rest;
         }
-        objects.ok_or(Refusal::Protocol)?.seal()?;
+        seal(objects.ok_or(Refusal::Protocol)?).await?;
         for one in &mut coming {
             let claims = one.claims();
             claims.take(self).await?;
@@ -398,6 +439,7 @@ impl Node {
         (description, mut resident): (Description, ResidentImage),
         objects: Arc<Made>,
         listeners: &mut Listeners,
+        shells: &Shells,
         image: Image,
     ) -> Result<(Coming, Image), RestoreError> {
         rights::check(&spec.asker, &resident)?;
@@ -409,7 +451,7 @@ impl Node {
         resident.is_pinned = spec.node.is_some();
         resident.reason = "it was restored here".into();
         let (locks, files) = (description.locks.clone(), description.files.clone());
-        let mut given = given(description, spec)?;
+        let mut given = given(description, spec, shells.clone())?;
         given.add_listeners(self, listeners)?;
         let [near, far] = MeshStream::pair(self.id, Topic::Processes);
         let feeding = tokio::spawn(feed(image, near));

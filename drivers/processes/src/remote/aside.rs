@@ -34,7 +34,7 @@ impl From<OwnedFd> for Aside {
 
 impl Aside {
     /// Ends when the descriptor is closed, or lingers; for the first who asks.
-    pub(super) fn closed(&self) -> oneshot::Receiver<()> {
+    pub(crate) fn closed(&self) -> oneshot::Receiver<()> {
         let (open, closed) = oneshot::channel();
         let _ = self.open.set(open);
         closed

@@ -402,7 +402,8 @@ fn what_servers_hold_comes_back(lab: &Lab) -> Verdict {
     expect("its status when it was stopped", run.end()?, 137)?;
     for (has, words) in [
         ("fcntl.flock(os.open('shared', 2), 2)", "locked by others"),
-        ("fcntl.lockf(os.open('own', 2), 2)", "locked by others"),
+        // It does not wait: the restore that was refused has let go.
+        ("fcntl.lockf(os.open('own', 2), 2 | fcntl.LOCK_NB)", "locked by others"),
         ("mmap.mmap(os.open('base-shm', 2), 0)", "have mapped for writing"),
         (listens.as_str(), "is in use (descriptor)"),
     ] {
