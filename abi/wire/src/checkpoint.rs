@@ -40,6 +40,8 @@ pub const PROCESSES_MAX: usize = 1024;
 pub const NAMED_MAX: usize = 16384;
 /// Most listeners of an image, and most descriptors that one process has of them.
 pub const LISTENERS_MAX: usize = 256;
+/// Most options of one, each of which costs the daemon a call; more than are ever kept.
+const SETTINGS_MAX: usize = 64;
 
 /// What a section holds.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -105,6 +107,12 @@ pub struct HeldListener {
     pub fd: i32,
     pub cloexec: bool,
     pub image: ListenerImage,
+}
+
+impl HeldListener {
+    fn is_sound(&self) -> bool {
+        self.fd >= 0 && self.image.socket.settings.len() <= SETTINGS_MAX
+    }
 }
 
 /// A lock that is an open file description's, not a process's.
@@ -433,7 +441,7 @@ pub fn decode_description(payload: &[u8], offset: u64) -> Result<Description, Im
         description.streams.len() <= NAMED_MAX
             && description.files.len() <= NAMED_MAX
             && description.listeners.len() <= LISTENERS_MAX
-            && description.listeners.iter().all(|held| held.fd >= 0)
+            && description.listeners.iter().all(HeldListener::is_sound)
             && description.locks.len() <= LOCKS_MAX
             && description.locks.iter().all(|held| held.lock.is_sound())
             && description.streams.iter().all(|stream| stream.stream < 3)
