@@ -318,7 +318,7 @@ impl Node {
             resident.held_bytes += imaged.copied_bytes;
         }
         let locks = imaged.locks.get(&host_pid).cloned().unwrap_or_default();
-        let are_guarded = !imaged.locks.is_empty() || !resident.locks.is_empty();
+        let are_guarded = imaged.has_locks || !resident.locks.is_empty();
         let (files, mut resident) = files_of(self, host_pid, resident, are_guarded).await?;
         forget_numbers(&mut resident);
         let taken_seconds = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |t| t.as_secs());

@@ -40,8 +40,10 @@ pub(crate) enum Fate {
 #[derive(Default)]
 pub(crate) struct Imaged {
     pub(crate) fates: BTreeMap<Number, Fate>,
-    /// By the host number of one who has the description. Empty only if nobody has a lock of any sort.
+    /// By the host number of one who has the description.
     pub(crate) locks: BTreeMap<u32, Vec<DescriptionLock>>,
+    /// Somebody has one of these, or a lock of his own.
+    pub(crate) has_locks: bool,
     /// Of the files without a name.
     pub(crate) copied_bytes: u64,
 }
@@ -157,6 +159,7 @@ impl Look<'_> {
         let file_system = self.node.file_system_of(&open.fd, open.stat.st_dev)?;
         let is_trees = self.node.is_in_tree(&open.fd, &open.stat)?;
         if info.lines().any(|line| line.starts_with("lock:")) {
+            self.found.has_locks = true;
             return match is_trees && open.stat.st_nlink > 0 {
                 true => self.at_locked(open, &info),
                 false => Err(Unfit("a locked file that has no name in the tree")),
