@@ -279,7 +279,7 @@ def inherited_set():
     """epoll(7): parent and child have one set after either has moved, also if one of them lacks a member."""
     watching, (told, tell), pipes = select.epoll(), os.pipe(), [os.pipe(), [end.detach() for end in socket.socketpair()], os.pipe()]
     def ready():
-        return sorted(fd - told for fd, _ in watching.poll(10))
+        return sorted([out for out, _ in pipes].index(fd) for fd, _ in watching.poll(10))
     for out, into in pipes:
         os.write(into, b"!"), watching.register(out, select.EPOLLIN)
     if (child := os.fork()) == 0:
