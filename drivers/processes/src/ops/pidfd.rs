@@ -19,7 +19,10 @@ use dunix_linux::{Errno, Result};
 use dunix_wire::processes::{self, Answer};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{FileType, OFlags, Stat, fcntl_setfl, fstat};
-use rustix::net::{AddressFamily, Shutdown, SocketFlags, SocketType, shutdown, socketpair};
+use rustix::net::{
+    AddressFamily, SendFlags, Shutdown, SocketFlags, SocketType, send, shutdown, socketpair,
+    sockopt,
+};
 use std::collections::BTreeMap;
 use std::os::fd::{AsFd, OwnedFd};
 
@@ -29,6 +32,9 @@ const PIDFDS_MAX: usize = 8192;
 
 /// The least number of them at which closed ones are looked for.
 const SWEEP_MIN: usize = 64;
+
+/// So many unread bytes keep a socket with the smallest buffer from being writable, which a descriptor for a process never is.
+const FILLING_BYTES: usize = 1280;
 
 /// The descriptors for processes.
 #[derive(Debug, Default)]
@@ -91,6 +97,8 @@ impl Pidfds {
         let (guests, end) =
             socketpair(AddressFamily::UNIX, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
         refuse_descriptors(end.as_fd());
+        sockopt::set_socket_send_buffer_size(&guests, FILLING_BYTES)?;
+        send(&guests, &[0; FILLING_BYTES], SendFlags::DONTWAIT)?;
         if flags & PIDFD_NONBLOCK != 0 {
             fcntl_setfl(&guests, OFlags::NONBLOCK)?;
         }

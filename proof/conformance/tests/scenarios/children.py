@@ -1,5 +1,5 @@
 """What parents and children learn of each other, and what children begin with."""
-import ctypes, mmap, os, resource, signal, subprocess, sys, threading, time
+import ctypes, mmap, os, resource, select, signal, subprocess, sys, threading, time
 from nodes import attempt, become, move, until_asleep
 
 LIBC, LONG = ctypes.CDLL(None, use_errno=True), ctypes.c_long
@@ -142,6 +142,15 @@ def times_of_a_zombie():
         os._exit(0)
     os.waitid(os.P_PID, child, os.WEXITED | os.WNOWAIT)
     print(5 <= sum(map(int, open(f'/proc/{child}/stat').read().rpartition(') ')[2].split()[11:13])) < 100)
+
+def pidfd_polled():
+    """pidfd_open(2): who polls for all that there is, as Python does unless told otherwise, waits for the end."""
+    if not (child := os.fork()): signal.pause()
+    poll = select.poll()
+    poll.register(os.pidfd_open(child))
+    print(poll.poll(0)), move(), print(poll.poll(0))
+    os.kill(child, signal.SIGKILL)
+    print([events for _, events in poll.poll()], os.wait()[1])
 
 def pidfd_without_room():
     """clone(2), CLONE_PIDFD: there is a descriptor, or no child."""
