@@ -116,7 +116,7 @@ impl Node {
         let ticket = match turn {
             Turn::NotYet => return Err(Errno::AGAIN),
             Turn::Local => return Ok(Answer::Now(REMOTE_NOT)),
-            Turn::Mapped(outcome) => return Ok(Answer::Now(outcome)),
+            Turn::Ended(outcome) => return Ok(Answer::Now(outcome)),
             Turn::Done(home, outcome, passed) => {
                 return self.give(call, &asked, home, outcome, passed).map(Answer::Now);
             }

@@ -87,6 +87,7 @@ mod unix;
 mod unprotected;
 mod waiting;
 mod watch;
+mod zombies;
 
 pub(crate) use alone::{Holders, Tables};
 pub(crate) use aside::Aside;

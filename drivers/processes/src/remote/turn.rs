@@ -66,8 +66,8 @@ pub(super) enum Turn {
     Map(RemoteFd, MapWish),
     /// It makes this range writable, in which files may be mapped.
     Unprotect(std::ops::Range<u64>),
-    /// It has been mapped: the outcome.
-    Mapped(i64),
+    /// Nothing is left to do: the outcome.
+    Ended(i64),
     /// It reads, writes, cuts or seals this file of memory, of which other nodes may have pages.
     Spread(OwnedFd, CallArguments),
     /// The host's own descriptor does it.
@@ -146,7 +146,7 @@ impl Node {
         if matches!(asked.nr, MMAP | MAP_FILE)
             && let Some(outcome) = self.take_mapped(pid, &wish)
         {
-            return Ok(Turn::Mapped(outcome));
+            return Ok(Turn::Ended(outcome));
         }
         if asked.nr == MAP_FILE {
             return match self.mesh {
@@ -161,6 +161,9 @@ impl Node {
         if asked.nr & ON_THREAD != 0 {
             let id = Pid::new(asked.fd.cast_unsigned()).ok_or(Errno::SRCH)?;
             let (number, arguments) = (asked.nr & !ON_THREAD, asked.args);
+            if let Some(result) = self.call_on_zombie(caller.host_tid, number, id) {
+                return result.map(Turn::Ended);
+            }
             return Ok(match plain_calls::is_on_thread(number) {
                 true => Turn::Ask(ThreadQuestion { id, number, arguments }),
                 false => Turn::Go(Wanted::Process(id)),

@@ -152,6 +152,16 @@ def pidfd_polled():
     os.kill(child, signal.SIGKILL)
     print([events for _, events in poll.poll()], os.wait()[1])
 
+def managed_too_late():
+    """setpriority(2), sched_setaffinity(2): a child takes them until it is waited for, from who may."""
+    def manage():
+        print(attempt(os.setpriority, os.PRIO_PROCESS, child, 19), attempt(os.sched_setaffinity, child, os.sched_getaffinity(0)), flush=True)
+    if not (child := os.fork()): os._exit(0)
+    os.waitid(os.P_PID, child, os.WEXITED | os.WNOWAIT)
+    manage(), move(), manage()
+    in_child(lambda: (become(), manage()))
+    os.wait(), manage()
+
 def pidfd_without_room():
     """clone(2), CLONE_PIDFD: there is a descriptor, or no child."""
     fd = ctypes.c_int(-7)
