@@ -246,7 +246,8 @@ impl Reporter {
                 Happening::Made(_) => absent(),
                 Happening::Removed(attr) => entry(*attr),
                 Happening::Moved(to, _) => real(to),
-                _ => return None,
+                Happening::Written | Happening::Closed => Instead::StandInIfGone,
+                Happening::Described => return None,
             },
             (FileRequest::Lookup { parent, name }, Happening::Moved(to, replaced))
                 if is(to, parent, name) =>

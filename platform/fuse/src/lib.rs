@@ -53,6 +53,8 @@ pub enum Instead {
     Former(Attr),
     /// With a new regular file that is none of the volume's. The kernel would take a real one's size whatever has overtaken it (`create_new_entry`).
     StandIn,
+    /// As anybody who looks a name up; with such a file if there is none.
+    StandInIfGone,
 }
 
 /// Answers the requests of one mount. No method may block for long: each has one of few threads. None may start a thread if that [`is_escort`].

@@ -19,7 +19,7 @@ use std::{
 const NAME_BYTES_MAX: u32 = 255;
 const GENERATION: Generation = Generation(0);
 /// The kernel's number of a [stand-in](crate::Instead::StandIn); no file has it.
-const STAND_IN: fuser::INodeNo = fuser::INodeNo(u64::MAX - 1);
+pub(crate) const STAND_IN: fuser::INodeNo = fuser::INodeNo(u64::MAX - 1);
 
 /// Answers one request of the kernel; dropped, it answers EIO.
 #[must_use]
@@ -43,6 +43,8 @@ pub struct Reply {
     pub(crate) keeps_attr: bool,
     /// See [`crate::Instead::Former`].
     pub(crate) former: Option<Box<Attr>>,
+    /// See [`crate::Instead::StandInIfGone`].
+    pub(crate) finds_stand_in: bool,
 }
 
 pub(crate) enum Form {
@@ -105,9 +107,12 @@ impl Reply {
     /// Its name has no life, so nobody finds it.
     pub(crate) fn send_stand_in(self) {
         crate::readers::HAS_ANSWERED.set(true);
-        if let Form::Entry(reply) = self.form {
-            let attr = fuser::FileAttr { ino: STAND_IN, nlink: 1, ..convert::no_attr() };
-            reply.entry_with_ttls(&Duration::ZERO, &Duration::ZERO, &attr, GENERATION);
+        let (uid, gid, life) = (self.id_first, self.id_first, Duration::ZERO);
+        let attr = fuser::FileAttr { ino: STAND_IN, nlink: 1, uid, gid, ..convert::no_attr() };
+        match self.form {
+            Form::Entry(reply) => reply.entry_with_ttls(&life, &life, &attr, GENERATION),
+            Form::Attr(reply) => reply.attr(&life, &attr),
+            _ => {}
         }
     }
 
@@ -122,6 +127,9 @@ impl Reply {
             return self.succeed(FileReply::Entry(attr, Lease::default()), &[]);
         }
         match answer {
+            Ok(FileReply::Absent { .. }) | Err(Errno::ENOENT) if self.finds_stand_in => {
+                self.send_stand_in();
+            }
             Ok(answer) => self.succeed(answer, payload),
             Err(errno) => self.fail(errno),
         }

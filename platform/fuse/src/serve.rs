@@ -8,7 +8,7 @@ use crate::{
     escort::Asker,
     porch,
     readers::Readers,
-    reply::{Ends, Form, Listing, Reply},
+    reply::{Ends, Form, Listing, Reply, STAND_IN},
     requester,
     session::{Features, Root, ask_kernel},
 };
@@ -95,6 +95,9 @@ impl Server {
                 FileRequest::Getattr { ino: attr.ino }
             }
             Some(Instead::StandIn) => return reply.send_stand_in(),
+            Some(Instead::StandInIfGone) => {
+                return self.ask_with(request, payload, Reply { finds_stand_in: true, ..reply });
+            }
         };
         // It is to keep no name.
         self.volume.ask(request, &[], Reply { names_can_be_recalled: false, ..reply });
@@ -118,6 +121,7 @@ impl Server {
             is_binding: false,
             keeps_attr: true,
             former: None,
+            finds_stand_in: false,
         }
     }
 
@@ -188,6 +192,9 @@ impl Filesystem for Server {
         if self.is_porch(ino) {
             return porch::describe(reply);
         }
+        if ino == STAND_IN {
+            return self.reply(request, Form::Attr(reply)).send_stand_in();
+        }
         let _answering = self.readers.answering(Asker::Waiting(request.pid()));
         self.requests.count("getattr");
         let volume = Some(Arc::clone(&self.volume));
@@ -214,6 +221,9 @@ impl Filesystem for Server {
         _: Option<BsdFileFlags>,
         reply: ReplyAttr,
     ) {
+        if ino == STAND_IN {
+            return self.reply(request, Form::Attr(reply)).send_stand_in();
+        }
         let (atime, mtime) = (atime.map(convert::set_time), mtime.map(convert::set_time));
         let (uid, gid) = (uid.map(|id| self.id(id)), gid.map(|id| self.id(id)));
         let set = SetAttr { mode, uid, gid, size, atime, mtime };

@@ -597,4 +597,26 @@ def overruled():
         print(control(number, LOOK, ctypes.create_string_buffer(256)), control(number, REMOVE, None), control(number, REMOVE, None))
 
 
+def writes_heard(path, write, count):
+    """Says how many of so many IN_MODIFY come, of what another node does."""
+    libc, heard = ctypes.CDLL(None), 0
+    queue = libc.inotify_init()
+    libc.inotify_add_watch(queue, path, 2)
+    if os.fork() == 0:
+        os.close(queue), move(os.getpid()), write(), os._exit(0)
+    os.wait()
+    while heard < count and select.select([queue], [], [], 10)[0]:
+        heard += bool(os.read(queue, 32))
+    print(heard)
+
+
+def saved():
+    """inotify(7): a file is written under its first name, however soon it loses that."""
+    def write():
+        for name in range(20):
+            with open(f"saved/{name}", "w") as file: file.write("x")
+            os.rename(f"saved/{name}", "saved/file")
+    os.mkdir("saved"), writes_heard(b"saved", write, 20)
+
+
 globals()[sys.argv[1]](*map(int, sys.argv[2:]))
