@@ -85,6 +85,9 @@ pub fn may_be_far(path: &[u8]) -> bool {
     matches!(rest, Some([b'/', _, ..]))
 }
 
+/// Among the flags of inotify_add_watch(2).
+pub const IN_DONT_FOLLOW: u64 = 0x0200_0000;
+
 /// The directory that a path's last name lies in, as a path: what becomes of a file is reported by way of it.
 #[must_use]
 pub fn folder_of(path: &[u8]) -> &[u8] {

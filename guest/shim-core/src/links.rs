@@ -9,7 +9,7 @@ use dunix_guest_abi::tree::may_be_far;
 pub type Room = [u8; MemoryPath::BYTES];
 
 /// As the kernel's `MAXSYMLINKS`.
-const LINKS_MAX: u32 = 40;
+pub const LINKS_MAX: u32 = 40;
 
 /// Puts the texts of links in their places in a path, until one [may be another node's](may_be_far); `None` if none is. `follows`: that of
 /// its last name, too. `read` is readlink(2) of a path with its zero.

@@ -24,12 +24,11 @@ use rustix::fs::{
     openat2, statx,
 };
 use rustix::net::{SocketAddrUnix, SocketType, sockopt};
+use std::ffi::OsStr;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
 use tokio::sync::Notify;
-
-/// Among the flags of inotify_add_watch(2).
-const IN_DONT_FOLLOW: u64 = 0x0200_0000;
 
 impl Node {
     /// Where a thread of this node looks up a path. Its working directory, which may have been removed, counts only for a relative one.
@@ -77,7 +76,7 @@ impl Node {
                 let (path, mask) = (std::mem::take(input), arguments[1]);
                 let handle = self.in_place(place, move || to_watch(&path, mask)).await?;
                 *input = path_to(&handle);
-                (arguments[1], arguments[2]) = (mask & !IN_DONT_FOLLOW, input.len() as u64);
+                (arguments[1], arguments[2]) = (mask & !tree::IN_DONT_FOLLOW, input.len() as u64);
                 Some(handle)
             }
             CallArguments::Connect { address, .. } | CallArguments::Send { address, .. }
@@ -166,9 +165,11 @@ fn directory(path: &[u8], meant: Meant) -> Result<OwnedFd> {
 
 /// A handle on what is to be watched, of which its file system is told.
 fn to_watch(path: &[u8], mask: u64) -> Result<OwnedFd> {
-    let flags = if mask & IN_DONT_FOLLOW == 0 { OFlags::empty() } else { OFlags::NOFOLLOW };
+    let flags = if mask & tree::IN_DONT_FOLLOW == 0 { OFlags::empty() } else { OFlags::NOFOLLOW };
     let handle = usable(path, flags, Access::READ_OK)?;
-    for path in [path, tree::folder_of(path)] {
+    let target = std::fs::canonicalize(OsStr::from_bytes(path)).ok().filter(|_| flags.is_empty());
+    let target = target.as_ref().map_or(path, |target| target.as_os_str().as_bytes());
+    for path in [path, tree::folder_of(target)] {
         // Only the fabric's file systems know the name.
         let _ = getxattr(path, tree::WATCHES, &mut [0; 0]);
     }

@@ -403,7 +403,7 @@ fn with_daemon(thread: &Thread, context: &Context, number: u64, args: [u64; 6]) 
         nr::RENAME | nr::RENAMEAT | nr::RENAMEAT2 => {
             return Some(rename::rename(context, number, args));
         }
-        nr::INOTIFY_ADD_WATCH => return Some(watch::add(GuestAddr(args[1]))),
+        nr::INOTIFY_ADD_WATCH => return Some(watch::add(GuestAddr(args[1]), args[2])),
         nr::EPOLL_CTL => return epoll::refused(thread, args).map(|error| Answer::from(Err(error))),
         nr::GETDENTS64 => return Some(entries::getdents64(thread, context, args)),
         _ if descriptor::is_open(number) => {

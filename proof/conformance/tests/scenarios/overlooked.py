@@ -619,4 +619,11 @@ def saved():
     os.mkdir("saved"), writes_heard(b"saved", write, 20)
 
 
+def linked_watch():
+    """inotify_add_watch(2) follows symbolic links to other folders."""
+    os.mkdir("links"), os.mkdir("data"), open("data/file", "w").close()
+    os.symlink("../data/file", "links/file"), os.symlink(os.path.abspath("links/file"), "link")
+    writes_heard(b"link", lambda: os.truncate("data/file", 1), 1)
+
+
 globals()[sys.argv[1]](*map(int, sys.argv[2:]))
