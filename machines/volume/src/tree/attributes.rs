@@ -126,12 +126,12 @@ impl Tree {
 
     /// Sets a list of access. One that says no more than a mode becomes that.
     fn set_acl(&mut self, ino: Ino, name: &[u8], value: &[u8], now: Time) -> Result<(), Need> {
-        let Some(acl) = Acl::parse(value)? else { return self.drop_acl(ino, name, now) };
+        let Some(acl) = Acl::parse(value)? else { return self.remove_xattr(ino, name, now) };
         if name == DEFAULT_ACL {
             return self.put_xattr(ino, name, &acl.to_value(), 0, now);
         }
         if acl.is_minimal() {
-            self.drop_acl(ino, name, now)?;
+            self.remove_xattr(ino, name, now)?;
         } else {
             self.put_xattr(ino, name, &acl.to_value(), 0, now)?;
         }
@@ -143,14 +143,6 @@ impl Tree {
         attr.mode = attr.mode & !0o777 | acl.mode();
         attr.ctime = now;
         Ok(())
-    }
-
-    /// Removes a list, if there is one.
-    fn drop_acl(&mut self, ino: Ino, name: &[u8], now: Time) -> Result<(), Need> {
-        match self.remove_xattr(ino, name, now) {
-            Err(Need::Refused(Errno::ENODATA)) => Ok(()),
-            removed => removed,
-        }
     }
 
     /// Returns a list of access, if the inode has one.
@@ -202,13 +194,15 @@ impl Tree {
         Ok(names.flat_map(|name| name.iter().copied().chain([0])).collect())
     }
 
-    /// Removes an extended attribute.
+    /// Removes an extended attribute. A list of access need not be there.
     ///
     /// # Errors
     /// A [`Need`]; ENODATA, ESTALE.
     pub fn remove_xattr(&mut self, ino: Ino, name: &[u8], now: Time) -> Result<(), Need> {
         let meta = self.meta_mut(ino)?;
-        meta.xattrs.remove(name).ok_or(Errno::ENODATA)?;
+        if meta.xattrs.remove(name).is_none() {
+            return if is_acl(name) { Ok(()) } else { Err(Errno::ENODATA.into()) };
+        }
         meta.attr.xattrs = !meta.xattrs.is_empty();
         meta.attr.ctime = now;
         Ok(())

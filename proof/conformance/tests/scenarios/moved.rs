@@ -101,6 +101,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("locked_folders_are_found_again", |lab| overlooked(lab, "locked_folder")),
     Scenario::new("files_renamed_at_once_are_reported", |lab| often(lab, "saved")),
     Scenario::new("files_are_watched_by_links", |lab| overlooked(lab, "linked_watch")),
+    Scenario::new("absent_acls_are_removed", |lab| overlooked(lab, "unlisted")),
     Scenario::new("groups_move_with_unfollowed_files", |lab| {
         same_here(lab, include_str!("overlooked.py"), "unfollowed")
     }),

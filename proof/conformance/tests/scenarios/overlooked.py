@@ -626,4 +626,9 @@ def linked_watch():
     writes_heard(b"link", lambda: os.truncate("data/file", 1), 1)
 
 
+def unlisted():
+    """removexattr(2): a list of access need not be there."""
+    print([outcome(os.removexattr, ".", f"system.posix_acl_{kind}") for kind in ("access", "default")])
+
+
 globals()[sys.argv[1]](*map(int, sys.argv[2:]))
