@@ -136,6 +136,7 @@ impl Delegated {
         }
         let is_later = changes(&request) || matches!(request, FileRequest::Fsync { .. });
         let waits = is_concerned
+            || request == FileRequest::Statfs && self.untold().is_some()
             || request.inodes().any(|ino| self.backlog.is_written(ino))
             || is_later && self.backlog.changed().next().is_some();
         // The authority knows a file since it was mapped, and may wait for its pages before it answers who tells it changes.
@@ -237,8 +238,10 @@ impl Delegated {
     /// Whether the authority answers a question soon, and without a word to any node that may wait for this one's changes.
     pub(crate) fn is_undisputed(&self, request: &FileRequest) -> bool {
         // A name may lead to what another node has.
-        !matches!(request, FileRequest::Fsync { .. } | FileRequest::Lookup { .. })
-            && request.inodes().all(|ino| self.may_change(ino))
+        !matches!(
+            request,
+            FileRequest::Fsync { .. } | FileRequest::Statfs | FileRequest::Lookup { .. }
+        ) && request.inodes().all(|ino| self.may_change(ino))
     }
 
     /// Names all that this node has to itself, for an authority that has forgotten what was lent with the directories: so those end.
@@ -303,6 +306,14 @@ impl Delegated {
 mod tests {
     use super::*;
     use dunix_wire::files::OpenMode;
+
+    #[test]
+    fn room_is_asked_for_after_all_changes() {
+        let mut node = Delegated::default();
+        node.released(OWN_HANDLE);
+        let turn = node.answer(FileRequest::Statfs, &[], |_| 0);
+        assert!(matches!(turn, Turn::Authority(Referred { after_changes: true, .. })));
+    }
 
     #[test]
     fn only_what_was_granted_is_reclaimed() {
