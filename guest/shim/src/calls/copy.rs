@@ -16,11 +16,12 @@ use crate::restart::{self, End};
 use crate::signal::deliver::INTERRUPTED;
 use crate::thread::Thread;
 use dunix_shim_core::fcntl::{
-    F_GETFL, F_GETPIPE_SZ, O_ACCMODE, O_NONBLOCK, O_PATH, O_RDONLY, O_WRONLY, SEEK_CUR, SEEK_SET,
+    F_GETFL, F_GETPIPE_SZ, O_ACCMODE, O_APPEND, O_NONBLOCK, O_PATH, O_RDONLY, O_WRONLY, SEEK_CUR,
+    SEEK_SET,
 };
 use dunix_shim_core::io::FIONREAD;
 use dunix_shim_core::signal::{DEAF, SigSet};
-use dunix_shim_core::stat::FileType;
+use dunix_shim_core::stat::{FileType, Stat};
 use dunix_shim_core::{Errno, nr};
 
 /// Bytes that go at a time by the stack, and by memory that is mapped for a longer call.
@@ -51,13 +52,23 @@ pub(crate) fn between(thread: &Thread, mask: SigSet, number: u64, args: [u64; 6]
     Some(match number {
         nr::SENDFILE => {
             let ends = [Place { fd: second, at: third }, Place { fd: first, at: 0 }];
-            from_file(thread, mask, ends, fourth)
+            match from_file(thread, mask, ends, fourth) {
+                // No write has found out whether it may.
+                0 => {
+                    flags_of(thread, prompt::mask(thread, mask), first, O_RDONLY).err().unwrap_or(0)
+                }
+                result => result,
+            }
         }
         nr::COPY_FILE_RANGE | nr::SPLICE => {
             let ends = [Place { fd: first, at: second }, Place { fd: third, at: fourth }];
             match number {
                 nr::SPLICE => splice(thread, mask, ends, count, flags),
-                _ => from_file(thread, mask, ends, count),
+                _ if host::uint_arg(flags) != 0 => Errno::EINVAL.as_result(),
+                _ => match range_bytes(thread, prompt::mask(thread, mask), ends, count) {
+                    Ok(count) => from_file(thread, mask, ends, count),
+                    Err(result) => result,
+                },
             }
         }
         nr::VMSPLICE => match call(thread, mask, nr::FCNTL, [first, F_GETFL, 0, 0, 0, 0]) {
@@ -82,6 +93,51 @@ pub(crate) fn left_behind(thread: &Thread, request: &Request) -> Option<End> {
 fn from_file(thread: &Thread, mask: SigSet, ends: [Place; 2], count: u64) -> i64 {
     let result = with_buffer(count, |buffer| copy(thread, mask, ends, count, buffer));
     if result == ESPIPE { Errno::EINVAL.as_result() } else { result }
+}
+
+/// How many bytes copy_file_range(2) may copy, or else its result. Within one file it must not read what it has written.
+#[inline(never)] // Its structures would stay on the stack while the call waits.
+fn range_bytes(
+    thread: &Thread,
+    mask: SigSet,
+    [from, to]: [Place; 2],
+    count: u64,
+) -> Result<u64, i64> {
+    let (source, target) = (status_of(thread, mask, from.fd)?, status_of(thread, mask, to.fd)?);
+    match [source.file_type(), target.file_type()] {
+        [FileType::Regular, FileType::Regular] => {}
+        types if types.contains(&FileType::Directory) => return Err(Errno::EISDIR.as_result()),
+        _ => return Err(Errno::EINVAL.as_result()),
+    }
+    if flags_of(thread, mask, to.fd, O_RDONLY)? & O_APPEND != 0 {
+        return Err(Errno::EBADF.as_result());
+    }
+    if (source.dev, source.ino) != (target.dev, target.ino) {
+        return Ok(count);
+    }
+    flags_of(thread, mask, from.fd, O_WRONLY)?;
+    let start = value_of(from.start(thread, mask))?;
+    let count = count.min(source.size.saturating_sub(start));
+    let overlaps = start.abs_diff(value_of(to.start(thread, mask))?) < count;
+    if overlaps { Err(Errno::EINVAL.as_result()) } else { Ok(count) }
+}
+
+/// Unlike for [`Errno::check`], a call that has not begun has none.
+fn value_of(result: i64) -> Result<u64, i64> {
+    u64::try_from(result).map_err(|_| result)
+}
+
+/// The status flags of a descriptor, unless it is open in the way that is `refused`.
+fn flags_of(thread: &Thread, mask: SigSet, fd: u64, refused: u64) -> Result<u64, i64> {
+    let flags = value_of(call(thread, mask, nr::FCNTL, [fd, F_GETFL, 0, 0, 0, 0]))?;
+    let is_usable = flags & O_PATH == 0 && flags & O_ACCMODE != refused;
+    if is_usable { Ok(flags) } else { Err(Errno::EBADF.as_result()) }
+}
+
+/// fstat(2), for a call that has had no effect yet.
+fn status_of(thread: &Thread, mask: SigSet, fd: u64) -> Result<Stat, i64> {
+    remote::status(thread, mask, host::int_arg(fd))
+        .map_err(|error| if error == Errno::EINTR { gadget::NOT_BEGUN } else { error.as_result() })
 }
 
 /// Where a call reads or writes.
@@ -253,7 +309,7 @@ fn tee(thread: &Thread, mask: SigSet, ends: [u64; 2], count: u64, flags: u64) ->
     let flags = match flags_of_pipes(thread, held, ends) {
         Ok(status) if status & O_NONBLOCK != 0 => SPLICE_F_NONBLOCK,
         Ok(_) => flags,
-        Err(error) => return error.as_result(),
+        Err(result) => return result,
     };
     let [from, to] = ends.map(|fd| Place { fd, at: 0 });
     with_buffer(count, |buffer| {
@@ -289,17 +345,14 @@ fn tee(thread: &Thread, mask: SigSet, ends: [u64; 2], count: u64, flags: u64) ->
 
 /// The status flags that either has of two different pipes, of which the first can be read and the second written.
 #[inline(never)] // Its structures would stay on the stack while the call waits.
-fn flags_of_pipes(thread: &Thread, mask: SigSet, [from, to]: [u64; 2]) -> Result<u64, Errno> {
-    let flags_of = |fd: u64, refused: u64| -> Result<u64, Errno> {
-        let flags = Errno::check(call(thread, mask, nr::FCNTL, [fd, F_GETFL, 0, 0, 0, 0]))?;
-        (flags & O_PATH == 0 && flags & O_ACCMODE != refused).then_some(flags).ok_or(Errno::EBADF)
+fn flags_of_pipes(thread: &Thread, mask: SigSet, [from, to]: [u64; 2]) -> Result<u64, i64> {
+    let invalid = Errno::EINVAL.as_result();
+    let pipe_of = |fd: u64| -> Result<(u64, u64), i64> {
+        let stat = status_of(thread, mask, fd)?;
+        (stat.file_type() == FileType::Fifo).then_some((stat.dev, stat.ino)).ok_or(invalid)
     };
-    let pipe_of = |fd: u64| -> Result<(u64, u64), Errno> {
-        let stat = remote::status(thread, mask, host::int_arg(fd))?;
-        (stat.file_type() == FileType::Fifo).then_some((stat.dev, stat.ino)).ok_or(Errno::EINVAL)
-    };
-    let flags = flags_of(from, O_WRONLY)? | flags_of(to, O_RDONLY)?;
-    if pipe_of(from)? == pipe_of(to)? { Err(Errno::EINVAL) } else { Ok(flags) }
+    let flags = flags_of(thread, mask, from, O_WRONLY)? | flags_of(thread, mask, to, O_RDONLY)?;
+    if pipe_of(from)? == pipe_of(to)? { Err(invalid) } else { Ok(flags) }
 }
 
 /// As [`remote::peek`], of a pipe of this node: by one of the shim's own, which is closed before the process can move.

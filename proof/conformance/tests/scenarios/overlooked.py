@@ -631,4 +631,15 @@ def unlisted():
     print([outcome(os.removexattr, ".", f"system.posix_acl_{kind}") for kind in ("access", "default")])
 
 
+def copied():
+    """copy_file_range(2) reads nothing that it has written; it and sendfile(2) look at their target even if there is nothing to copy."""
+    file, reading, appending = (os.open("copied", os.O_CREAT | how) for how in (os.O_RDWR, os.O_RDONLY, os.O_WRONLY | os.O_APPEND))
+    os.write(file, bytes(100))
+    with away():
+        print(os.copy_file_range(os.open("copied", os.O_RDONLY), file, 4096))
+        print([outcome(os.copy_file_range, file, file, 50, *places) for places in ((0, 49), (49, 0), (0, 50), (190, 200), (999, 999))])
+        print([outcome(os.copy_file_range, file, to, 1, 999) for to in (reading, appending, os.open(".", os.O_RDONLY), os.pipe()[1], 999)])
+        print([outcome(os.sendfile, to, file, 999, 1) for to in (reading, file, 999)])
+
+
 globals()[sys.argv[1]](*map(int, sys.argv[2:]))
