@@ -6,7 +6,8 @@ const TAG_USER: u8 = 0x02;
 const TAG_GROUP: u8 = 0x08;
 
 /// Returns a list with other numbers for those whom it names. Whether it is sound is for others to say.
-pub(crate) fn with_ids(list: &[u8], other: impl Fn(u32) -> u32) -> Vec<u8> {
+#[must_use]
+pub fn with_ids(list: &[u8], other: impl Fn(u32) -> u32) -> Vec<u8> {
     let mut list = list.to_vec();
     let entries = list.get_mut(HEADER_BYTES..).unwrap_or_default();
     for [tag, _, _, _, id @ ..] in entries.as_chunks_mut::<ENTRY_BYTES>().0 {

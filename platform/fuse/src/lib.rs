@@ -14,7 +14,7 @@
 
 #![forbid(unsafe_code)]
 
-mod acl;
+pub mod acl;
 mod aims;
 mod alarm;
 mod appends;

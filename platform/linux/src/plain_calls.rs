@@ -15,7 +15,7 @@ pub const ARGUMENTS: usize = 5;
 /// Most bytes that one call takes or gives.
 pub const BYTES_MAX: usize = 256 * 1024;
 /// Most bytes of a [`Size::Name`], with its zero (xattr(7)).
-const NAME_BYTES: usize = 256;
+pub const NAME_BYTES: usize = 256;
 /// Most bytes of a socket option or address.
 const OPTION_BYTES_MAX: u32 = 4096;
 

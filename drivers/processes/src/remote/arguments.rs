@@ -6,6 +6,7 @@ use dunix_linux::guest_memory::GuestMemory;
 use dunix_linux::messages::{ADDRESS_BYTES_MAX, CONTROL_BYTES_MAX, Control, DESCRIPTORS_MAX};
 use dunix_linux::plain_calls::{self, Role, Size};
 use dunix_linux::{Errno, Result, terminal_calls};
+use dunix_wire::files::is_acl;
 use dunix_wire::processes::image::{CALL_BYTES_MAX, DATAGRAM_BYTES_MAX};
 use dunix_wire::processes::{CallArguments, CallExtra};
 
@@ -319,13 +320,14 @@ fn plain(memory: &GuestMemory, number: u32, arguments: [u64; 5]) -> Result<CallA
     Ok(CallArguments::Plain { number, arguments, input })
 }
 
-/// Reads the name of an extended attribute, in so many bytes. Only users' are known from afar: the others hold numbers of users, which differ for
-/// the home's daemon.
+/// Reads the name of an extended attribute, in so many bytes. Only users' and lists of access are known from afar: the others mean something else
+/// for the home's daemon.
 fn attribute(memory: &GuestMemory, at: u64, bytes: usize) -> Result<Vec<u8>> {
     let too_long = |errno| if errno == Errno::NAMETOOLONG { Errno::RANGE } else { errno };
     let mut name = memory.read_string(at, bytes).map_err(too_long)?;
+    let is_known = name.starts_with(b"user.") || is_acl(&name);
     name.resize(bytes, 0);
-    name.starts_with(b"user.").then_some(name).ok_or(Errno::OPNOTSUPP)
+    is_known.then_some(name).ok_or(Errno::OPNOTSUPP)
 }
 
 /// Reads the name of a caller's own socket of unix(7), as [`CONNECT_NAMED`](dunix_guest_abi::doorbell::CONNECT_NAMED) has it.

@@ -6,8 +6,10 @@ use super::execute::{Done, on_file};
 use super::homes::Object;
 use crate::host::Status;
 use crate::node::Node;
+use dunix_fuse::acl;
 use dunix_linux::capabilities::{self, CapabilitySet, act_as, check_access};
 use dunix_linux::{Errno, Result, place, plain_calls};
+use dunix_wire::files::is_acl;
 use dunix_wire::processes::image::{FileRights, RemoteKind, User};
 use dunix_wire::processes::{CallArguments, CallOutcome};
 use rustix::fs::Access;
@@ -16,6 +18,8 @@ use std::sync::Arc;
 
 const GETDENTS: u32 = 78;
 const FCHOWN: u32 = 93;
+const FSETXATTR: u32 = 190;
+const FGETXATTR: u32 = 193;
 const GETDENTS64: u32 = 217;
 /// The greatest number of a guests' user or group.
 const IDS_LAST: u32 = 65535;
@@ -32,6 +36,8 @@ const OVER_PROCESSES: CapabilitySet = CapabilitySet::SYS_PTRACE
     .union(CapabilitySet::SETGID);
 /// In the place of an owner or a group: it stays.
 const SAME: u32 = u32::MAX;
+/// In a list of access: who has no number for its reader. No list is set that names him.
+const UNMAPPED: u32 = u32::MAX;
 
 /// Whether a call on an object of this kind is one of them.
 pub(super) fn is_by_rights(what: RemoteKind, call: &CallArguments) -> bool {
@@ -50,6 +56,11 @@ fn may_show_process(what: RemoteKind, call: &CallArguments) -> bool {
         | CallArguments::Plain { number: PREAD64 | PWRITE64, .. } => what == RemoteKind::Proc,
         _ => false,
     }
+}
+
+/// Whether the input of a call on an extended attribute begins with the name of a list of access.
+fn names_acl(input: &[u8]) -> bool {
+    input.split(|byte| *byte == 0).next().is_some_and(is_acl)
 }
 
 impl Node {
@@ -73,13 +84,25 @@ impl Node {
                 *argument = if id == SAME { id } else { self.own_id(id)? }.into();
             }
         }
+        if let CallArguments::Plain { number: FSETXATTR, input, .. } = &mut call
+            && names_acl(input)
+            && let Some(list) = input.get_mut(plain_calls::NAME_BYTES..)
+        {
+            let own = acl::with_ids(list, |id| self.own_id(id).unwrap_or(UNMAPPED));
+            list.copy_from_slice(&own);
+        }
+        let base = self.ids_base;
         let shows_process = may_show_process(what, &call);
         let work = move || -> Result<Done> {
             let CallArguments::Plain { number, arguments, input } = &call else {
                 return on_file(&object, call);
             };
-            let (value, data) =
+            let (value, mut data) =
                 plain_calls::run(object.original.as_fd(), *number, *arguments, input)?;
+            if *number == FGETXATTR && names_acl(input) {
+                let shown = |id: u32| id.checked_sub(base).filter(|id| *id <= IDS_LAST);
+                data = acl::with_ids(&data, |id| shown(id).unwrap_or(UNMAPPED));
+            }
             Ok(CallOutcome { value, data, ..CallOutcome::default() })
         };
         if shows_process {

@@ -642,4 +642,16 @@ def copied():
         print([outcome(os.sendfile, to, file, 999, 1) for to in (reading, file, 999)])
 
 
+def listed_afar():
+    """acl(5): a list names the same users by a descriptor as by a path, and only the owner changes it."""
+    name, file = "system.posix_acl_access", os.open("listed", os.O_CREAT | os.O_RDWR)
+    entries = struct.pack("<I" + "HHi" * 6, 2, 1, 6, -1, 2, 6, 1000, 4, 4, -1, 8, 4, 0, 16, 6, -1, 32, 0, -1)
+    with away():
+        print(outcome(os.setxattr, file, name, entries), [outcome(os.getxattr, by, name) == entries for by in (file, "listed")])
+        os.seteuid(1000)
+        print(outcome(os.setxattr, file, name, entries), outcome(os.removexattr, file, name))
+        os.seteuid(0)
+        print(outcome(os.removexattr, file, name), outcome(os.getxattr, file, name))
+
+
 globals()[sys.argv[1]](*map(int, sys.argv[2:]))
