@@ -5,7 +5,7 @@
 //!
 //! ```text
 //!  News: "f" was made in "d" ─► thread: mknod d/f ─► kernel: is there an f? ─► told: no
-//!                                                     kernel: make it       ─► told of the real one ─► IN_CREATE
+//!                                                     kernel: make it       ─► told of a stand-in ─► IN_CREATE
 //! ```
 //! The kernel keeps no name that this thread is told. But it takes sizes, and drops what mappings have stored beyond them: so a file that is made is a
 //! stand-in, an open one that is removed is described as it is now, and no end of a mapped one is told while its dates are set.
@@ -238,14 +238,12 @@ impl Reporter {
         let is = |spot: &Spot, dir: &Ino, name: &Name| spot.dir == *dir && spot.name == *name;
         let entry = |attr| former_entry(&mut mount.held(), attr);
         let absent = || Instead::Answer(Ok(FileReply::Absent { lease: false }));
-        let real = |spot: &Spot| {
-            Instead::Ask(FileRequest::Lookup { parent: spot.dir, name: spot.name.clone() })
-        };
+        let real = |spot: &Spot| FileRequest::Lookup { parent: spot.dir, name: spot.name.clone() };
         Some(match (request, what) {
             (FileRequest::Lookup { parent, name }, what) if is(at, parent, name) => match what {
                 Happening::Made(_) => absent(),
                 Happening::Removed(attr) => entry(*attr),
-                Happening::Moved(to, _) => real(to),
+                Happening::Moved(to, _) => Instead::Ask(real(to)),
                 Happening::Written | Happening::Closed => Instead::StandInIfGone,
                 Happening::Described => return None,
             },
@@ -254,11 +252,11 @@ impl Reporter {
             {
                 replaced.map_or_else(absent, entry)
             }
-            (FileRequest::Mknod { .. }, Happening::Made(Kind::File)) => Instead::StandIn,
-            (
-                FileRequest::Mknod { .. } | FileRequest::Mkdir { .. } | FileRequest::Symlink { .. },
-                _,
-            ) => real(at),
+            (FileRequest::Mknod { mode, .. }, _) => {
+                Instead::StandIn(Kind::of_mode(*mode).unwrap_or(Kind::File))
+            }
+            (FileRequest::Symlink { .. }, _) => Instead::StandIn(Kind::Symlink),
+            (FileRequest::Mkdir { .. }, _) => Instead::Directory(real(at)),
             (
                 FileRequest::Unlink { .. } | FileRequest::Rmdir { .. } | FileRequest::Rename { .. },
                 _,

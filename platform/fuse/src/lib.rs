@@ -31,7 +31,7 @@ mod serve;
 mod session;
 
 use dunix_ids::Ino;
-use dunix_wire::files::Attr;
+use dunix_wire::files::{Attr, Kind};
 pub use dunix_wire::files::{Errno, FileReply, FileRequest};
 pub use escort::is_escort;
 pub use mount::{MAX_READ_BYTES, mount_at};
@@ -51,10 +51,12 @@ pub enum Instead {
     Ask(FileRequest),
     /// With a file that has lost a name: as it is now, but with its former count of names; if it is gone, as it was.
     Former(Attr),
-    /// With a new regular file that is none of the volume's. The kernel would take a real one's size whatever has overtaken it (`create_new_entry`).
-    StandIn,
-    /// As anybody who looks a name up; with such a file if there is none.
+    /// With a new file of this kind that is none of the volume's. The kernel would take a real one's size whatever has overtaken it (`create_new_entry`).
+    StandIn(Kind),
+    /// As anybody who looks a name up; with such a regular file if there is none.
     StandInIfGone,
+    /// With the directory that this lookup finds, in which somebody may be already; else with a stand-in.
+    Directory(FileRequest),
 }
 
 /// Answers the requests of one mount. No method may block for long: each has one of few threads. None may start a thread if that [`is_escort`].

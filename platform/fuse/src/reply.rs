@@ -18,7 +18,7 @@ use std::{
 
 const NAME_BYTES_MAX: u32 = 255;
 const GENERATION: Generation = Generation(0);
-/// The kernel's number of a [stand-in](crate::Instead::StandIn); no file has it.
+/// The kernel's number of a regular [stand-in](crate::Instead::StandIn); those of other kinds lie below. No file has them.
 pub(crate) const STAND_IN: fuser::INodeNo = fuser::INodeNo(u64::MAX - 1);
 
 /// Answers one request of the kernel; dropped, it answers EIO.
@@ -43,8 +43,8 @@ pub struct Reply {
     pub(crate) keeps_attr: bool,
     /// See [`crate::Instead::Former`].
     pub(crate) former: Option<Box<Attr>>,
-    /// See [`crate::Instead::StandInIfGone`].
-    pub(crate) finds_stand_in: bool,
+    /// What stands in if a name is gone.
+    pub(crate) stand_in: Option<Kind>,
 }
 
 pub(crate) enum Form {
@@ -105,10 +105,11 @@ impl Reply {
     }
 
     /// Its name has no life, so nobody finds it.
-    pub(crate) fn send_stand_in(self) {
+    pub(crate) fn send_stand_in(self, kind: Kind) {
         crate::readers::HAS_ANSWERED.set(true);
         let (uid, gid, life) = (self.id_first, self.id_first, Duration::ZERO);
-        let attr = fuser::FileAttr { ino: STAND_IN, nlink: 1, uid, gid, ..convert::no_attr() };
+        let (ino, kind) = (fuser::INodeNo(STAND_IN.0 - kind as u64), convert::kind(kind));
+        let attr = fuser::FileAttr { ino, kind, nlink: 1, uid, gid, ..convert::no_attr() };
         match self.form {
             Form::Entry(reply) => reply.entry_with_ttls(&life, &life, &attr, GENERATION),
             Form::Attr(reply) => reply.attr(&life, &attr),
@@ -126,12 +127,15 @@ impl Reply {
             };
             return self.succeed(FileReply::Entry(attr, Lease::default()), &[]);
         }
-        match answer {
-            Ok(FileReply::Absent { .. }) | Err(Errno::ENOENT) if self.finds_stand_in => {
-                self.send_stand_in();
+        match (answer, self.stand_in) {
+            (Ok(FileReply::Absent { .. }) | Err(Errno::ENOENT), Some(kind)) => {
+                self.send_stand_in(kind);
             }
-            Ok(answer) => self.succeed(answer, payload),
-            Err(errno) => self.fail(errno),
+            (Ok(FileReply::Entry(attr, _)), Some(kind @ Kind::Directory)) if attr.kind != kind => {
+                self.send_stand_in(kind);
+            }
+            (Ok(answer), _) => self.succeed(answer, payload),
+            (Err(errno), _) => self.fail(errno),
         }
     }
 

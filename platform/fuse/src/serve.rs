@@ -15,7 +15,7 @@ use crate::{
 use dunix_guest_abi::tree;
 use dunix_ids::Ino;
 use dunix_wire::files::{
-    By, Caller, Errno, FileReply, FileRequest, Name, OpenMode, RenameMode, SetAttr, is_acl,
+    By, Caller, Errno, FileReply, FileRequest, Kind, Name, OpenMode, RenameMode, SetAttr, is_acl,
 };
 use fuser::{
     BsdFileFlags, CopyFileRangeFlags, FileHandle, Filesystem, FopenFlags, INodeNo, IoctlFlags,
@@ -94,9 +94,14 @@ impl Server {
                 reply.former = Some(Box::new(attr));
                 FileRequest::Getattr { ino: attr.ino }
             }
-            Some(Instead::StandIn) => return reply.send_stand_in(),
+            Some(Instead::Directory(lookup)) => {
+                reply.stand_in = Some(Kind::Directory);
+                lookup
+            }
+            Some(Instead::StandIn(kind)) => return reply.send_stand_in(kind),
             Some(Instead::StandInIfGone) => {
-                return self.ask_with(request, payload, Reply { finds_stand_in: true, ..reply });
+                reply.stand_in = Some(Kind::File);
+                return self.ask_with(request, payload, reply);
             }
         };
         // It is to keep no name.
@@ -121,7 +126,7 @@ impl Server {
             is_binding: false,
             keeps_attr: true,
             former: None,
-            finds_stand_in: false,
+            stand_in: None,
         }
     }
 
@@ -193,7 +198,7 @@ impl Filesystem for Server {
             return porch::describe(reply);
         }
         if ino == STAND_IN {
-            return self.reply(request, Form::Attr(reply)).send_stand_in();
+            return self.reply(request, Form::Attr(reply)).send_stand_in(Kind::File);
         }
         let _answering = self.readers.answering(Asker::Waiting(request.pid()));
         self.requests.count("getattr");
@@ -222,7 +227,7 @@ impl Filesystem for Server {
         reply: ReplyAttr,
     ) {
         if ino == STAND_IN {
-            return self.reply(request, Form::Attr(reply)).send_stand_in();
+            return self.reply(request, Form::Attr(reply)).send_stand_in(Kind::File);
         }
         let (atime, mtime) = (atime.map(convert::set_time), mtime.map(convert::set_time));
         let (uid, gid) = (uid.map(|id| self.id(id)), gid.map(|id| self.id(id)));

@@ -597,11 +597,11 @@ def overruled():
         print(control(number, LOOK, ctypes.create_string_buffer(256)), control(number, REMOVE, None), control(number, REMOVE, None))
 
 
-def writes_heard(path, write, count):
-    """Says how many of so many IN_MODIFY come, of what another node does."""
+def writes_heard(path, write, count, event=2):
+    """Says how many of so many events (IN_MODIFY) come, of what another node does."""
     libc, heard = ctypes.CDLL(None), 0
     queue = libc.inotify_init()
-    libc.inotify_add_watch(queue, path, 2)
+    libc.inotify_add_watch(queue, path, event)
     if os.fork() == 0:
         os.close(queue), move(os.getpid()), write(), os._exit(0)
     os.wait()
@@ -652,6 +652,16 @@ def listed_afar():
         print(outcome(os.setxattr, file, name, entries), outcome(os.removexattr, file, name))
         os.seteuid(0)
         print(outcome(os.removexattr, file, name), outcome(os.getxattr, file, name))
+
+
+def short_lived():
+    """inotify(7): IN_CREATE comes for a name of any kind, however soon it is gone."""
+    def make():
+        kinds = os.mkdir, os.mkdir, os.mkfifo, os.mknod, lambda name: os.symlink("x", name)
+        for turn, kind in enumerate(kinds * 12):
+            kind(name := f"brief/{turn}")
+            os.rename(name, name + "x") if turn % 2 else os.rmdir(name) if kind is os.mkdir else os.unlink(name)
+    os.mkdir("brief"), writes_heard(b"brief", make, 60, event=0x100)
 
 
 globals()[sys.argv[1]](*map(int, sys.argv[2:]))
