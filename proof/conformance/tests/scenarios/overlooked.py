@@ -637,17 +637,19 @@ def copied():
     os.write(file, bytes(100))
     with away():
         print(os.copy_file_range(os.open("copied", os.O_RDONLY), file, 4096))
-        print([outcome(os.copy_file_range, file, file, 50, *places) for places in ((0, 49), (49, 0), (0, 50), (190, 200), (999, 999))])
-        print([outcome(os.copy_file_range, file, to, 1, 999) for to in (reading, appending, os.open(".", os.O_RDONLY), os.pipe()[1], 999)])
-        print([outcome(os.sendfile, to, file, 999, 1) for to in (reading, file, 999)])
+        print([outcome(os.copy_file_range, file, file, 50, *places) for places in ((0, 49), (49, 0), (0, 50), (190, 200), (9999, 9999))])
+        print([outcome(os.copy_file_range, file, to, 1, 99999) for to in (reading, appending, os.open(".", os.O_RDONLY), os.pipe()[1], 999)])
+        print([outcome(os.sendfile, to, file, 99999, 1) for to in (reading, file, 999)])
 
 
 def listed_afar():
-    """acl(5): a list names the same users by a descriptor as by a path, and only the owner changes it."""
+    """acl(5): a list names the same users at every node, and only the owner changes it."""
     name, file = "system.posix_acl_access", os.open("listed", os.O_CREAT | os.O_RDWR)
+    os.unlink("listed")  # No other node can open it by its path.
     entries = struct.pack("<I" + "HHi" * 6, 2, 1, 6, -1, 2, 6, 1000, 4, 4, -1, 8, 4, 0, 16, 6, -1, 32, 0, -1)
+    os.setxattr(file, name, entries)
     with away():
-        print(outcome(os.setxattr, file, name, entries), [outcome(os.getxattr, by, name) == entries for by in (file, "listed")])
+        print(outcome(os.getxattr, file, name) == entries, outcome(os.setxattr, file, name, entries), outcome(os.getxattr, file, name) == entries)
         os.seteuid(1000)
         print(outcome(os.setxattr, file, name, entries), outcome(os.removexattr, file, name))
         os.seteuid(0)
