@@ -72,6 +72,8 @@ pub enum NameReply {
     Done,
     /// [`NameCall::All`].
     Ports(NodePorts),
+    /// [`NameCall::IsListening`]: yes, a socket of IPv6 at an address of IPv4.
+    ListensMapped,
 }
 
 /// A one-way message about datagrams on loopback.
@@ -101,7 +103,7 @@ pub struct Datagram {
     pub bytes: Vec<u8>,
 }
 
-/// Opens a stream that leads a loopback connection to the listener's node.
+/// Opens a stream that leads a loopback connection to the listener's node. There its addresses are of the family of the client's socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Connection {
     /// Where the client connected to, a loopback address.

@@ -23,6 +23,7 @@ use std::{
     future::poll_fn,
     hash::BuildHasher,
     io,
+    net::SocketAddr,
     os::fd::AsFd,
     pin::pin,
     sync::{
@@ -56,8 +57,11 @@ pub(crate) async fn accept(names: Names, listener: TcpListener, holder: NodeId) 
         let accepted = listener.accept().await;
         match accepted.and_then(|(socket, client)| Ok(([socket.local_addr()?, client], socket))) {
             Ok((ends, socket)) => {
-                let [server, client] = ends.map(|it| (it.ip().to_canonical(), it.port()).into());
-                let connection = Connection { server, client };
+                let [server, client] = ends.map(sockets::canonical);
+                let mut connection = Connection { server, client };
+                if sockets::is_mapped(client, Some(server)) {
+                    connection = named_as(connection, sockets::mapped);
+                }
                 keep_small(&socket);
                 let departure = depart(names.clone(), socket, connection, holder);
                 tokio::spawn(async move {
@@ -122,7 +126,10 @@ pub(crate) async fn arrive(names: Names, connection: Connection, stream: MeshStr
 
 /// Connects from the client's own address and port if they can be had here, so that the server sees them.
 pub(crate) async fn connect(connection: &Connection) -> io::Result<TcpStream> {
-    let socket = sockets::socket_for(connection.server)?;
+    let open = |it: Connection| sockets::socket_for(it.server).map(|socket| (socket, it));
+    // This machine may have no IPv6.
+    let (socket, connection) =
+        open(*connection).or_else(|_| open(named_as(*connection, sockets::canonical)))?;
     socket.set_reuseaddr(true)?;
     if sockets::bind_as(&socket, connection.client).is_ok() {
         match socket.connect(connection.server).await {
@@ -132,6 +139,10 @@ pub(crate) async fn connect(connection: &Connection) -> io::Result<TcpStream> {
         }
     }
     sockets::socket_for(connection.server)?.connect(connection.server).await
+}
+
+fn named_as(connection: Connection, form: fn(SocketAddr) -> SocketAddr) -> Connection {
+    Connection { server: form(connection.server), client: form(connection.client) }
 }
 
 /// See [`BUFFER_BYTES`]. If the kernel refuses, it holds more.
@@ -152,7 +163,7 @@ impl Relay {
         // Small replies must not wait for more. An urgent byte is not waited for unless it is among the others.
         let _ = socket.set_nodelay(true);
         let _ = sockopt::set_socket_oobinline(&socket, true);
-        let name = (stream.peer(), connection);
+        let name = (stream.peer(), named_as(connection, sockets::canonical));
         let (reset, is_claimed, has_urged) = Default::default();
         let taking = Taking::new();
         let side = Arc::new(Side { names, name, socket, reset, is_claimed, has_urged, taking });

@@ -115,9 +115,17 @@ pub struct Ports {
     datagrams: WatchedPorts,
 }
 
+/// A program's listener.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Listener {
+    holder: NodeId,
+    /// It is of IPv6, and is reached by IPv4.
+    is_mapped: bool,
+}
+
 /// A listener in the place of one at another node.
 struct Led {
-    holder: NodeId,
+    listener: Listener,
     task: JoinHandle<()>,
     /// When somebody here was last about to connect to it.
     wanted: Instant,
@@ -237,23 +245,25 @@ impl Names {
             return Ok(());
         }
         match self.listener_of(address).await? {
-            Some(holder) if holder == self.0.me => {}
-            Some(holder) => self.lead(address, holder).await,
+            Some(listener) if listener.holder == self.0.me => {}
+            Some(listener) => self.lead(address, listener).await,
             None => self.stop_leading(|at, _| *at == address).await,
         }
         drop(self.0.inheriting.read().await);
         Ok(())
     }
 
-    /// The node on which a program listens at a loopback address.
-    async fn listener_of(&self, address: SocketAddr) -> Result<Option<NodeId>, NamesError> {
-        if !self.is_led(address) && sockets::is_listening(address) {
-            return Ok(Some(self.0.me));
+    /// Who listens at a loopback address. The family of one at this node is not looked at.
+    async fn listener_of(&self, address: SocketAddr) -> Result<Option<Listener>, NamesError> {
+        if self.listens(address) {
+            return Ok(Some(Listener { holder: self.0.me, is_mapped: false }));
         }
         let holder = self.holder(Kind::Stream, address.port()).await?;
-        match holder.filter(|holder| *holder != self.0.me) {
-            Some(holder) if self.listens(holder, address).await? => Ok(Some(holder)),
-            _ => Ok(None),
+        let Some(holder) = holder.filter(|holder| *holder != self.0.me) else { return Ok(None) };
+        match self.ask(holder, NameCall::IsListening(address)).await? {
+            NameReply::Is(yes) => Ok(yes.then_some(Listener { holder, is_mapped: false })),
+            NameReply::ListensMapped => Ok(Some(Listener { holder, is_mapped: true })),
+            _ => Err(NamesError::Malformed(holder)),
         }
     }
 
@@ -271,11 +281,9 @@ impl Names {
         }
     }
 
-    async fn listens(&self, holder: NodeId, address: SocketAddr) -> Result<bool, NamesError> {
-        match self.ask(holder, NameCall::IsListening(address)).await? {
-            NameReply::Is(yes) => Ok(yes),
-            _ => Err(NamesError::Malformed(holder)),
-        }
+    /// Whether a program of this node does.
+    fn listens(&self, address: SocketAddr) -> bool {
+        !self.is_led(address) && sockets::is_listening(address)
     }
 
     async fn ask(&self, to: NodeId, call: NameCall) -> Result<NameReply, NamesError> {
@@ -291,9 +299,9 @@ impl Names {
         dunix_wire::decode(&answer).map_err(|_| NamesError::Malformed(mesh.founder()))
     }
 
-    async fn lead(&self, address: SocketAddr, holder: NodeId) {
+    async fn lead(&self, address: SocketAddr, listener: Listener) {
         // The port may have changed hands since.
-        self.stop_leading(|at, old| *at == address && old.holder != holder).await;
+        self.stop_leading(|at, old| *at == address && old.listener != listener).await;
         if let Some(excess) = self.excess(address) {
             self.stop_leading(|at, _| *at == excess).await;
         }
@@ -302,10 +310,12 @@ impl Names {
             known.wanted = Instant::now();
             return;
         }
-        match sockets::listen(address) {
-            Ok(listener) => {
-                let task = tokio::spawn(lead::accept(self.clone(), listener, holder));
-                led.insert(address, Led { holder, task, wanted: Instant::now() });
+        // This machine may have no IPv6.
+        let mapped = listener.is_mapped.then(|| sockets::listen(sockets::mapped(address)));
+        match mapped.filter(Result::is_ok).unwrap_or_else(|| sockets::listen(address)) {
+            Ok(socket) => {
+                let task = tokio::spawn(lead::accept(self.clone(), socket, listener.holder));
+                led.insert(address, Led { listener, task, wanted: Instant::now() });
             }
             Err(error) => tracing::warn!(%address, %error, "cannot listen in a peer's place"),
         }
@@ -366,9 +376,10 @@ impl Names {
             }
             NameCall::Holder(port) => NameReply::Holder(lock(&self.0.table).holder(port)),
             NameCall::IsBound(port) => NameReply::Is(self.is_bound(Kind::Stream, port)),
-            NameCall::IsListening(address) => {
-                NameReply::Is(!self.is_led(address) && sockets::is_listening(address))
-            }
+            NameCall::IsListening(address) => match self.listens(address) {
+                true if sockets::is_mapped(address, None) => NameReply::ListensMapped,
+                listens => NameReply::Is(listens),
+            },
         }
     }
 
@@ -492,7 +503,7 @@ impl Handler for Names {
         stream: MeshStream,
     ) -> Result<(), Malformed> {
         match dunix_wire::decode::<Connection>(&header)? {
-            connection if is_local(connection.server.ip()) => {
+            connection if is_local(connection.server.ip().to_canonical()) => {
                 tokio::spawn(lead::arrive(self.clone(), connection, stream));
             }
             _ => tracing::warn!(%from, "a connection to no address of the fabric is refused"),

@@ -2,6 +2,7 @@
 
 use crate::is_local;
 use dunix_linux::{sock_diag::SocketDiag, socket_options::avoid_pacing, transparent};
+use rustix::net::{AddressFamily, sockopt};
 use std::{
     collections::BTreeSet,
     fs::File,
@@ -41,13 +42,33 @@ pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
 
 pub(crate) fn socket_for(address: SocketAddr) -> io::Result<TcpSocket> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    if address.is_ipv6() && canonical(address).is_ipv4() {
+        sockopt::set_ipv6_v6only(&socket, false)?;
+    }
     avoid_pacing(socket.as_fd());
     Ok(socket)
 }
 
+/// An address as a socket of IPv6 has it (ipv6(7)).
+pub(crate) fn mapped(address: SocketAddr) -> SocketAddr {
+    let IpAddr::V4(ip) = address.ip() else { return address };
+    SocketAddr::new(ip.to_ipv6_mapped().into(), address.port())
+}
+
+/// The same whichever family its socket is of.
+pub(crate) fn canonical(address: SocketAddr) -> SocketAddr {
+    SocketAddr::new(address.ip().to_canonical(), address.port())
+}
+
+/// Whether a socket of IPv6 is known to have this name of IPv4, with this peer or as a listener.
+pub(crate) fn is_mapped(own: SocketAddr, peer: Option<SocketAddr>) -> bool {
+    own.is_ipv4()
+        && SocketDiag::open().is_ok_and(|it| it.family_at(own, peer) == Some(AddressFamily::INET6))
+}
+
 /// Binds a socket to its client's address, which may be another machine's.
 pub(crate) fn bind_as(socket: &TcpSocket, client: SocketAddr) -> io::Result<()> {
-    if !is_local(client.ip()) {
+    if !is_local(client.ip().to_canonical()) {
         transparent::allow(socket.as_fd(), client.is_ipv6())?;
     }
     socket.bind(client)
@@ -110,7 +131,7 @@ pub(crate) fn is_listening(address: SocketAddr) -> bool {
 }
 
 fn is_found(address: SocketAddr) -> Option<bool> {
-    Some(SocketDiag::open().ok()?.finds_listener(address))
+    Some(SocketDiag::open().ok()?.family_at(address, None).is_some())
 }
 
 /// By the kernel's tables. That takes much longer, and they do not show that a socket is for one interface or for IPv6 only.

@@ -1,4 +1,4 @@
-//! A led connection gives up its socket, which has the very names of the program's at the other side, and can take that one's place.
+//! A led connection gives up its socket, which has the very family and names of the program's at the other side, and can take that one's place.
 //!
 //! ```text
 //!  Led --Lead::take--> Taken: it sends an end of file, and keeps what comes until the other side's --> the taker gets those bytes
@@ -6,6 +6,7 @@
 //! Invariant: a side has one [`Lead`] at a time, and none after it is taken. Who asks the other side to be taken holds his own: never are both.
 
 use crate::lead::{Side, side_of};
+use crate::sockets::canonical;
 use crate::{Names, is_local, lock};
 use dunix_ids::NodeId;
 use dunix_linux::socket_options::is_of_another_network;
@@ -23,16 +24,17 @@ use tokio::sync::oneshot;
 pub struct Lead(Arc<Side>);
 
 impl Names {
-    /// Finds the side whose socket has this name and this peer's.
+    /// Finds the side whose socket has this name and this peer's, whichever family it is of.
     #[must_use]
-    pub fn lead_with(&self, [own, peer]: [SocketAddr; 2]) -> Option<Lead> {
+    pub fn lead_with(&self, ends: [SocketAddr; 2]) -> Option<Lead> {
+        let [own, peer] = ends.map(canonical);
         // A socket that stands for another machine may take any address.
         (is_local(own.ip()) && is_local(peer.ip())).then_some(())?;
         let ways = [(own, peer), (peer, own)].map(|(server, client)| Connection { server, client });
         let names = self.0.mesh.peers().into_iter().flat_map(|it| ways.map(|way| (it.node, way)));
         let side = names.filter_map(|name| side_of(self, name)).find(|side| {
-            side.socket.local_addr().is_ok_and(|it| it == own)
-                && side.socket.peer_addr().is_ok_and(|it| it == peer)
+            side.socket.local_addr().is_ok_and(|it| canonical(it) == own)
+                && side.socket.peer_addr().is_ok_and(|it| canonical(it) == peer)
                 && !side.has_urged.load(Ordering::Relaxed)
                 && !is_of_another_network(side.socket.as_fd())
         })?;

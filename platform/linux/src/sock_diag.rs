@@ -1,4 +1,4 @@
-//! What the kernel tells of sockets by sock_diag(7): who the peer of one of unix(7) is, and whether one of TCP listens.
+//! What the kernel tells of sockets by sock_diag(7): who the peer of one of unix(7) is, and which of TCP has an address.
 
 use crate::rtnetlink::{Request, acknowledged};
 use crate::{Errno, Result};
@@ -79,31 +79,23 @@ impl SocketDiag {
         request.ask(&self.0)
     }
 
-    /// Whether the kernel finds a socket of TCP that would accept a connection to an address of loopback. One without `CONFIG_INET_DIAG` finds none.
+    /// The family of the socket of TCP that gets what a peer sends to an address of loopback; without a peer, of the listener. A kernel without
+    /// `CONFIG_INET_DIAG` finds none.
     #[must_use]
-    pub fn finds_listener(&self, address: SocketAddr) -> bool {
+    pub fn family_at(&self, own: SocketAddr, peer: Option<SocketAddr>) -> Option<AddressFamily> {
         /// The number of that interface, in every namespace.
-        const LOOPBACK: u32 = 1;
-        let mut own = [0; 16];
-        let family = match address {
-            SocketAddr::V4(address) => {
-                own[..4].copy_from_slice(&address.ip().octets());
-                AddressFamily::INET
-            }
-            SocketAddr::V6(address) => {
-                own = address.ip().octets();
-                AddressFamily::INET6
-            }
-        };
-        // `struct inet_diag_req_v2`, about a connection from nowhere: that is looked up as its first packet would be.
+        const LOOPBACK: [u8; 4] = 1_u32.to_ne_bytes();
+        let family = if own.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
+        // `struct inet_diag_req_v2`. A connection from nowhere is looked up as its first packet would be.
         let mut request = Request::with_flags(BY_FAMILY, libc::NLM_F_REQUEST);
         let head = [family.as_raw().to_ne_bytes()[0], TCP, 0, 0];
-        let (port, peer, interface) =
-            (address.port().to_be_bytes(), [0; 16], LOOPBACK.to_ne_bytes());
-        let parts: [&[u8]; 9] = [&head, &ANY, &port, &[0; 2], &own, &peer, &interface, &ANY, &ANY];
+        let (own, peer) = (port_and_ip(own), peer.map(port_and_ip).unwrap_or_default());
+        let parts: [&[u8]; 9] =
+            [&head, &ANY, &own.0, &peer.0, &own.1, &peer.1, &LOOPBACK, &ANY, &ANY];
         request.message.extend(parts.concat());
-        let answer = request.ask(&self.0).unwrap_or_default();
-        answer.get(4..6) == Some(&BY_FAMILY.to_ne_bytes())
+        let answer = request.ask(&self.0).ok()?;
+        let found = AddressFamily::from_raw(u16::from(*answer.get(HEADER_BYTES)?));
+        (answer.get(4..6) == Some(&BY_FAMILY.to_ne_bytes())).then_some(found)
     }
 
     /// Whether a socket of TCP is bound to a port, and neither listens nor is connected. A kernel before Linux 6.8 finds none.
@@ -127,6 +119,16 @@ impl SocketDiag {
             answer.is_some_and(|answer| answer.get(4..6) == Some(&BY_FAMILY.to_ne_bytes()))
         })
     }
+}
+
+/// As `struct inet_diag_sockid` has them.
+fn port_and_ip(address: SocketAddr) -> ([u8; 2], [u8; 16]) {
+    let mut ip = [0; 16];
+    match address {
+        SocketAddr::V4(address) => ip[..4].copy_from_slice(&address.ip().octets()),
+        SocketAddr::V6(address) => ip = address.ip().octets(),
+    }
+    (address.port().to_be_bytes(), ip)
 }
 
 /// Reads the kernel's answer.
@@ -214,7 +216,9 @@ mod tests {
         ] {
             let listener = std::net::TcpListener::bind(bound).unwrap();
             let port = listener.local_addr().unwrap().port();
-            let finds = |ip: &str| diag.finds_listener(SocketAddr::new(ip.parse().unwrap(), port));
+            let finds = |ip: &str| {
+                diag.family_at(SocketAddr::new(ip.parse().unwrap(), port), None).is_some()
+            };
             assert!(finds(reaches) && !finds(misses), "{bound}");
             // Children that other tests are making have a duplicate.
             shutdown(&listener, Shutdown::Read).unwrap();

@@ -66,8 +66,10 @@ def serve():
             def last(): assert half[1].recv(9) == b"thanks"
             os.read(orders[1], 1), obey(orders[1], ends, last)
         ends = [it.accept()[0] for it in (tcp, both, unix)] + [pair[0]]
-    os.write(answer, b"%9d" % tcp.getsockname()[1])
-    ends.append(tcp.accept()[0])
+    for it in tcp, both:
+        os.write(answer, b"%9d" % it.getsockname()[1])
+        ends.append(it.accept()[0])
+    ends.append(socket.create_connection(("::ffff:127.0.0.1", back_port)))
     ends[0].setsockopt(IPPROTO_TCP, TCP_NODELAY, 1)
     for it in tcp, both, unix, pair[1], half[1]: it.close()
     def last(): assert half[0].makefile("rb").read() == UNREAD and half[0].send(b"thanks")
@@ -86,11 +88,14 @@ def needs(node):
 
 sys.excepthook, threading.excepthook = fail, lambda error: fail(*error)
 (answers, answer), (orders, tell) = os.pipe(), zip(os.pipe(), os.pipe())
+back = socket.create_server(("127.0.0.1", 0))
+back_port = back.getsockname()[1]
 if os.fork() == 0:
+    back.close()
     for it in answers, *tell: os.close(it)
     serve()
 os.close(answer)
-wait = start([socket.create_connection(("127.0.0.1", int(os.read(answers, 9))))])
+wait = start([socket.create_connection(("127.0.0.1", int(os.read(answers, 9)))) for _ in range(2)] + [back.accept()[0]])
 server = int(os.read(answers, 9))
 os.write(tell[1], b"g")
 child = int(os.read(answers, 9))

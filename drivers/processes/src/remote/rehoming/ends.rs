@@ -111,6 +111,7 @@ impl Node {
         let lead = self.extension.lead_with(names).filter(|lead| lead.peer() == from);
         let lead = lead.ok_or(Errno::NOTCONN)?;
         let socket = fcntl_dupfd_cloexec(lead.socket(), 0)?;
+        (names_of(&socket) == Some(names)).then_some(()).ok_or(Errno::AFNOSUPPORT)?;
         let (next, to_carry) = self.expect_holder(from, &socket, image)?;
         let rest = lead.take();
         // It was the lead's choice.
