@@ -308,14 +308,7 @@ pub(crate) fn pass_urgent(names: &Names, name: Name, byte: u8) {
     if !side.taking.write_kept(|kept| send(socket, kept, AT_ONCE) == Ok(kept.len())) {
         return;
     }
-    let urge = || send(socket, &[byte], AT_ONCE | SendFlags::OOB);
-    let with_room = |_| {
-        let doubled = sockopt::socket_send_buffer_size(socket)?;
-        sockopt::set_socket_send_buffer_size(socket, doubled)?;
-        let sent = urge();
-        sockopt::set_socket_send_buffer_size(socket, doubled / 2).and(sent)
-    };
-    if let Err(error) = urge().or_else(with_room) {
+    if let Err(error) = messages::send_urgent(socket.as_fd(), &[byte]) {
         tracing::debug!(%error, "an urgent byte is lost");
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::{Errno, Result, capabilities, check};
 use rustix::mm::{MapFlags, ProtFlags, mmap_anonymous, munmap};
-use rustix::net::RecvFlags;
+use rustix::net::{RecvFlags, SendFlags, sockopt};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 
@@ -213,6 +213,23 @@ pub fn receive_urgent(socket: BorrowedFd<'_>) -> Result<Option<u8>> {
         }
     }
     seen.map(|_| None)
+}
+
+/// Sends bytes of which the last is urgent, without waiting: a full socket gets more room for that moment.
+///
+/// # Errors
+/// `EAGAIN` if that is not enough; else what send(2) reports.
+pub fn send_urgent(socket: BorrowedFd<'_>, bytes: &[u8]) -> Result<usize> {
+    let flags = SendFlags::OOB | SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
+    match rustix::net::send(socket, bytes, flags) {
+        Err(Errno::AGAIN) => {}
+        sent => return sent,
+    }
+    // The kernel doubles what it is told (socket(7)).
+    let doubled = sockopt::socket_send_buffer_size(socket)?;
+    sockopt::set_socket_send_buffer_size(socket, doubled)?;
+    let sent = rustix::net::send(socket, bytes, flags);
+    sockopt::set_socket_send_buffer_size(socket, doubled / 2).and(sent)
 }
 
 /// What [`read_apart`] has taken: so many bytes, and the first message with descriptors behind them.

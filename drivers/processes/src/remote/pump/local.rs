@@ -211,10 +211,8 @@ impl Local {
         match message.kind {
             BorneKind::Plain => return self.write_all(&message.bytes, &message.descriptors).await,
             BorneKind::Urgent => {
-                let flags = (SendFlags::DONTWAIT | SendFlags::OOB).bits().cast_signed();
-                let (socket, along) = (self.fd.get_ref().as_fd(), Along::default());
-                // There is room for all that came before, which has been written. A socket that knows no urgent bytes goes without.
-                let _ = messages::send_with(socket, &message.bytes, &[], along, flags);
+                // A socket that knows no urgent bytes goes without.
+                let _ = messages::send_urgent(self.fd().as_fd(), &message.bytes);
             }
             BorneKind::Refusal if self.end == End::UnixSocket => self.refuse(),
             // A peer of TCP does not learn of it.
@@ -297,6 +295,23 @@ mod tests {
     use rustix::pipe::PIPE_BUF;
     use std::os::unix::net::UnixStream;
     use std::time::Duration;
+
+    #[tokio::test]
+    async fn an_urgent_byte_finds_room_in_a_full_socket() {
+        let (ours, theirs) = UnixStream::pair().unwrap();
+        if rustix::net::send(&ours, b"?", SendFlags::OOB) == Err(Errno::OPNOTSUPP) {
+            return;
+        }
+        let local = Local::new(OwnedFd::from(ours), End::UnixSocket, Interest::WRITABLE).unwrap();
+        while local.try_write(&[0; PIPE_BUF], Along::default()).is_ok() {}
+        let (bytes, kind, done) =
+            (b"!".to_vec(), BorneKind::Urgent, tokio::sync::oneshot::channel().0);
+        let mut message = Message { bytes, descriptors: Vec::new(), kind, sender: None, done };
+        local.write_message(&mut message).await.unwrap();
+        let mut byte = [0_u8];
+        rustix::net::recv(&theirs, &mut byte, RecvFlags::OOB).unwrap();
+        assert_eq!(&byte, b"!");
+    }
 
     #[tokio::test]
     async fn a_write_to_a_full_socket_ends_when_its_peer_reads_no_more() {
