@@ -1,9 +1,10 @@
 //! What peers say about processes.
 
-use super::execute::failed;
-use super::listing::Folder;
+use super::home::execute::failed;
+use super::naming::listing::Folder;
 use crate::launch::LaunchError;
 use crate::node::Node;
+use crate::remote::home::execute;
 use bytes::Bytes;
 use dunix_ids::{NodeId, ObjectId};
 use dunix_migration::Input;
@@ -308,8 +309,7 @@ impl Handler for MeshFace {
             ProcessesCall::Describe { object } => {
                 let node = node.clone();
                 node.runtime.clone().spawn_blocking(move || {
-                    let outcome =
-                        node.describe_object(object).unwrap_or_else(super::execute::failed);
+                    let outcome = node.describe_object(object).unwrap_or_else(execute::failed);
                     reply.send(encode(&ProcessesAnswer::Remote(outcome)));
                 });
             }

@@ -2,131 +2,71 @@
 //!
 //! ```text
 //!  home (object's node)                              holder (where the process runs)
-//!  capture  - what a leaving process holds   image   rebuild - what an arriving process gets
-//!  homes    - objects kept for holders    <--------- calls   - OP_REMOTE, one call at a time
-//!  execute  - one call; waiting, sockets   answer --->
-//!  watch    - what becomes ready           word ----> mirror  - a placeholder as ready as the object
-//!  pump     - bytes to and from a pipe    <-stream-> pump    - bytes from and to a local pipe
-//!  carriers - connections, whoever has them          relayed - sockets that bring their bytes
+//!  image    - what a leaving process holds --------> image    - what an arriving process gets
+//!  home     - objects kept for holders     <--call-- holder   - OP_REMOTE, one call at a time
+//!           - what becomes ready           --word-->          - a placeholder as ready as the object
+//!  relays   - bytes of a pipe or socket    <-stream> relays   - bytes of a local one
 //!  rehoming - objects leave an empty node  --------> rehoming - descriptors follow them
 //! ```
 //!
 //! Invariant: an object is kept exactly while a node holds it or an image that names it is under
 //! way; the table of a process names only objects that its node holds.
+//!
+//! - [`exec`] - a program starts at another node
+//! - [`image`] - descriptors are described, and made again
+//! - [`home`] - objects kept for other nodes, and calls on them
+//! - [`holder`] - a process here uses what it has elsewhere
+//! - [`relays`] - bytes of pipes and sockets flow in streams
+//! - [`naming`] - FIFOs, sockets, /dev/shm and /dev/pts by name
+//! - [`locality`] - processes go to what one node alone has
+//! - [`rehoming`] - objects get another home
 
-mod adopt;
-mod alone;
-mod arguments;
-mod aside;
-mod bearing;
-mod belated;
-mod calls;
-mod capacity;
-mod capture;
-mod carried;
-mod carriers;
-mod closing;
-mod connections;
-mod correspondents;
-mod depart;
-mod devices;
-mod drain;
-mod execute;
-mod fdinfo;
-mod fifo;
-mod file_systems;
-mod filters;
-mod flock;
-mod going;
-mod hands;
-mod heirs;
-mod homes;
-mod imaged;
-mod late;
-mod lease;
-mod letters;
-mod listing;
-mod mapping;
-mod memory;
+mod exec;
+mod holder;
+mod home;
+mod image;
+mod locality;
 mod messages;
-mod mirror;
-mod monitor;
-mod moving;
-mod names;
-mod namespaces;
-mod offer;
-mod owners;
-mod passing;
-mod past;
-mod paths;
-mod ports;
-mod pump;
-mod rebuild;
+mod naming;
 mod rehoming;
-mod relay;
-mod relayed;
-mod remains;
-mod renamed;
-mod restore;
-mod retaken;
-mod senders;
-mod sets;
-mod shortcut;
-mod signalling;
-mod sockets;
-mod spread;
-mod stages;
-mod sweeps;
-mod taking;
-mod telling;
-mod terminals;
-mod timer;
-mod transfer;
-mod turn;
-mod unix;
-mod unprotected;
-mod waiting;
-mod watch;
-mod zombies;
+mod relays;
 
-pub(crate) use alone::{Holders, Tables};
-pub(crate) use aside::Aside;
-pub(crate) use bearing::Bearings;
-pub(crate) use calls::InFlight;
-pub(crate) use capture::Capture;
-pub(crate) use carried::CarriedEnd;
-pub(crate) use closing::Closing;
-pub(crate) use correspondents::Correspondents;
-pub(crate) use depart::Destination;
-pub(crate) use depart::{NotGone, empty_record, shortened};
-pub(crate) use drain::{Dismissal, Written};
-pub(crate) use going::IpcUse;
-pub(crate) use homes::{Homes, Object, Purpose};
-pub(crate) use imaged::{Fate, Imaged};
-pub(crate) use late::Late;
-pub(crate) use mapping::MapJob;
-pub(crate) use memory::{Claims, FOLDER as MEMORY_FOLDER, open_beneath};
-pub(crate) use messages::MeshFace;
-pub(crate) use mirror::{Mirror, Mirrors};
-pub(crate) use moving::shared_file;
-pub(crate) use names::Names;
-pub(crate) use passing::{Passed, Passing};
-pub(crate) use ports::PRIVILEGED_PORTS;
-pub(crate) use pump::{Socket, watch as watch_fd};
-pub(crate) use relay::{Fixed, Relay, StandsFor};
-pub(crate) use relayed::HaltedRelays;
-pub(crate) use remains::{CameBy, Remainder, Remains};
-pub(crate) use retaken::{FileClaims, Listeners};
-pub(crate) use senders::Senders;
-pub(crate) use sets::sharers_of_sets;
-pub(crate) use terminals::Numbers as TerminalNumbers;
-pub(crate) use watch::{is_write_shut, ready_now, tell_readiness};
-pub(crate) use {
-    capture::Unmovable,
-    offer::{Offer, directory, name_of, numbered_root, shared_inode, way_to_root},
-    rebuild::{Owner, PendingRelay, Rebuilt, set_flags},
-    unix::Binding,
+pub(crate) use exec::depart::{Destination, NotGone, empty_record, shortened};
+pub(crate) use exec::remains::{CameBy, Remainder, Remains};
+pub(crate) use holder::calls::InFlight;
+pub(crate) use holder::closing::Closing;
+pub(crate) use holder::mirror::{Mirror, Mirrors};
+pub(crate) use holder::passing::{Passed, Passing};
+pub(crate) use home::credentials::Senders;
+pub(crate) use home::deferred_close::Aside;
+pub(crate) use home::objects::{Homes, Object, Purpose};
+pub(crate) use home::watch::{is_write_shut, ready_now, tell_readiness};
+pub(crate) use image::capture::{Capture, Unmovable};
+pub(crate) use image::epoll_sets::sharers_of_sets;
+pub(crate) use image::fixups::Late;
+pub(crate) use image::for_checkpoint::{Fate, Imaged};
+pub(crate) use image::for_move::shared_file;
+pub(crate) use image::offer::{
+    Offer, directory, name_of, numbered_root, shared_inode, way_to_root,
 };
+pub(crate) use image::rebuild::{Owner, PendingRelay, Rebuilt, set_flags};
+pub(crate) use image::reclaim::{FileClaims, Listeners};
+pub(crate) use image::sharers::{Holders, Tables};
+pub(crate) use locality::mmap::MapJob;
+pub(crate) use locality::visit::IpcUse;
+pub(crate) use messages::MeshFace;
+pub(crate) use naming::datagram_peers::Correspondents;
+pub(crate) use naming::names::Names;
+pub(crate) use naming::ports::PRIVILEGED_PORTS;
+pub(crate) use naming::shm::{Claims, FOLDER as MEMORY_FOLDER, open_beneath};
+pub(crate) use naming::terminals::Numbers as TerminalNumbers;
+pub(crate) use naming::unix::Binding;
+pub(crate) use relays::ancillary::Bearings;
+pub(crate) use relays::drain::{Dismissal, Written};
+pub(crate) use relays::holder_sockets::HaltedRelays;
+pub(crate) use relays::pipe_ends::CarriedEnd;
+pub(crate) use relays::pump::{Socket, watch as watch_fd};
+pub(crate) use relays::relay::{Fixed, Relay, StandsFor};
 
 use crate::node::{Node, State};
 use dunix_ids::{NodeId, ObjectId, Pid};
@@ -162,7 +102,7 @@ pub(crate) struct RemoteTable {
     pub(crate) came_by: Option<Arc<CameBy>>,
     /// The address of the shim's word that is not 0 while this table and the kernel's differ.
     changing_at: Option<u64>,
-    /// Reads of its standard input and writes to its standard output, which may earn these a [relay](belated).
+    /// Reads of its standard input and writes to its standard output, which may earn these a [relay](relays::promotion).
     standard_calls: [u64; 2],
     snapshots: OnceLock<Arc<rehoming::Snapshots>>,
 }
@@ -383,7 +323,7 @@ mod tests {
 
     #[test]
     fn sockets_are_found_among_pipes() {
-        use super::relay::StandsFor::{Carried, Pipe};
+        use super::relays::relay::StandsFor::{Carried, Pipe};
         let object = ObjectId { home: NodeId(2), serial: 1 };
         let (mut table, mut pumps) = (RemoteTable::default(), Vec::new());
         for stands_for in [Pipe(object), Carried(object), Pipe(object), Carried(object)] {

@@ -1,7 +1,7 @@
 //! Holder: descriptors stand for an object's successor from now on. Their placeholders stay, and so do the epoll sets that have them.
 
 use crate::node::{Node, lock};
-use crate::remote::passing::Held;
+use crate::remote::holder::passing::Held;
 use crate::remote::{RemoteFd, RemoteTable};
 use dunix_ids::{ObjectId, Pid};
 use dunix_wire::processes::rehoming::Successor;

@@ -8,11 +8,11 @@
 use super::named;
 use crate::moving::{MadePipe, empty_pipe_image, make_known, pipe_image};
 use crate::node::Node;
-use crate::remote::capture::{access, is_anonymous};
-use crate::remote::carried::Link;
-use crate::remote::homes::{Object, Purpose, reopen};
-use crate::remote::moving::file_image;
-use crate::remote::offer::name_below;
+use crate::remote::home::objects::{Object, Purpose, reopen};
+use crate::remote::image::capture::{access, is_anonymous};
+use crate::remote::image::for_move::file_image;
+use crate::remote::image::offer::name_below;
+use crate::remote::relays::pipe_ends::Link;
 use crate::remote::{Offer, PendingRelay};
 use crate::slots::Numbered;
 use dunix_ids::{NodeId, ObjectId, Pid};

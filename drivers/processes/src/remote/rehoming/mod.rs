@@ -4,7 +4,7 @@
 //!  kept --gates shut--> described --Rehome--> forwarded --Rehomed, to each holder--> let go by all: forgotten
 //!    ^--------- refused ----'
 //! ```
-//! A call that meets a shut [`Gate`], or waits behind one, has had no effect, and its shim makes it anew. Relays get a [shortcut](super::shortcut).
+//! A call that meets a shut [`Gate`], or waits behind one, has had no effect, and its shim makes it anew. Relays get a [shortcut](super::relays::shortcut).
 //! Connections leave any node that is a [detour](detours) for them.
 //!
 //! Refuses: all that has no [image](images); and everything while a process is here or coming, which may have the descriptions, too.
@@ -22,8 +22,9 @@ pub(super) use gate::Gate;
 pub(super) use holder::Snapshots;
 pub(super) use images::listener_image;
 
-use super::watch::{IN, ready_now};
-use super::{Holders, Object, passing};
+use super::holder::passing;
+use super::home::watch::{IN, ready_now};
+use super::{Holders, Object};
 use crate::node::Node;
 use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_wire::processes::rehoming::{ObjectImage, Successor};

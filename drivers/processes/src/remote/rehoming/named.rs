@@ -3,19 +3,19 @@
 //! ```text
 //!  connects wait --> the server accepts what has come --> the next node listens, and keeps the name --> the old listener refuses: who waited asks anew
 //! ```
-//! No file is bound twice, so the next listener only shows its path: all its clients come by the [keeper](crate::remote::unix).
+//! No file is bound twice, so the next listener only shows its path: all its clients come by the [keeper](crate::remote::naming::unix).
 //!
 //! Refuses: one whose file is not found in the tree, or that is of a guest's own network.
 
 use super::images::name_in_tree;
 use crate::moving::make_known;
 use crate::node::Node;
-use crate::remote::capture::path_of;
-use crate::remote::carried::CarriedEnd;
-use crate::remote::homes::file_of;
-use crate::remote::names::Adopted;
-use crate::remote::unix::try_address;
-use crate::remote::waiting::until_cancelled;
+use crate::remote::home::objects::file_of;
+use crate::remote::home::waiting::until_cancelled;
+use crate::remote::image::capture::path_of;
+use crate::remote::naming::names::Adopted;
+use crate::remote::naming::unix::try_address;
+use crate::remote::relays::pipe_ends::CarriedEnd;
 use crate::slots::Numbered;
 use dunix_ids::{Ino, Pid};
 use dunix_keeper::protocol::OpenSpec;

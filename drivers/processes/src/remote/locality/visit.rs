@@ -1,0 +1,585 @@
+//! Processes go to what can be used at one node only: objects of System V IPC (svipc(7)), POSIX message queues (mq_overview(7)),
+//! files that others have mapped for writing (mmap(2)), devices, files that are to have a lease or a name, and other processes, of which a kernel is asked.
+//!
+//! ```text
+//!  shmget(2), semget(2), msgget(2), mq_open(3), mmap(2)
+//!       --> founder: who keeps it? --another node--> the process moves, and makes its call there
+//! ```
+//! The number of a System V object tells at which node it was made, and who uses one goes there. He stays from then on, until he uses one of another node and his shim
+//! says that he may leave. Segments that are attached move with all who have them, as mapped files do. Who has a message queue open stays,
+//! so these are all made at one node.
+
+use crate::moving::MapWish;
+use crate::node::Node;
+use crate::remote::naming::unix::is_listed;
+use dunix_guest_abi::doorbell::{PATH_BYTES, REMOTE_NOT};
+use dunix_ids::{Company, Ino, NodeId, Pid};
+use dunix_linux::guest_memory::GuestMemory;
+use dunix_linux::shortage::or_nothing;
+use dunix_linux::{Errno, Result, segments};
+use dunix_wire::processes::{CallOutcome, IpcKind, MoveRequest, MoveWish, SharedName};
+use rustix::fs::{fstat, stat};
+use std::cell::LazyCell;
+use std::collections::BTreeSet;
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::{Duration, Instant};
+use tokio::sync::Notify;
+
+const SHMGET: u64 = 29;
+const SEMGET: u64 = 64;
+const MSGGET: u64 = 68;
+const MQ_OPEN: u64 = 240;
+const MQ_UNLINK: u64 = 241;
+/// Where the node's kernel shows its message queues.
+const QUEUES: &str = "/dev/mqueue";
+/// Longest name of a message queue (`NAME_MAX`).
+const QUEUE_NAME_BYTES_MAX: usize = 255;
+/// `IPC_CREAT`, and `O_CREAT` of a message queue.
+const CREATE: u64 = 0o1000;
+const CREATE_QUEUE: u64 = 0o100;
+/// `IPC_PRIVATE`: always a new object.
+const PRIVATE: i32 = 0;
+/// How long a process tries to go while something passing is in the way, such as another move.
+pub(crate) const GOES_WITHIN: Duration = Duration::from_secs(10);
+pub(super) const GOES_AGAIN_AFTER: Duration = Duration::from_millis(5);
+/// How often the keeper is asked for anew: what had the key may have been removed there.
+const TURNS_MAX: usize = 3;
+
+/// What a process has asked for since it executed its program.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct IpcUse {
+    /// It is about to get a number.
+    asks: bool,
+    /// Numbers that it has got.
+    numbers: Vec<(IpcKind, i32)>,
+    /// There are more than [`NUMBERS_MAX`].
+    are_more: bool,
+    /// Sets of semaphores in which the kernel undoes something when it ends (`SEM_UNDO`, semop(2)). That outlasts an exec, and is not a child's.
+    undoing: BTreeSet<i32>,
+}
+
+/// Most numbers of a process that are told apart.
+const NUMBERS_MAX: usize = 64;
+
+impl IpcUse {
+    /// Whether it knows numbers that mean something here and nothing elsewhere; `attached`: segments that would go with it.
+    pub(crate) fn is_bound(&self, attached: &[i32]) -> bool {
+        let goes = |kind, number| kind == IpcKind::SharedMemory && attached.contains(&number);
+        let mut numbers = self.numbers.iter();
+        self.asks
+            || self.are_more
+            || self.has_undoing()
+            || numbers.any(|&(kind, number)| !goes(kind, number) && exists(kind, number))
+    }
+
+    /// Whether the end of its process at this node's kernel would change a semaphore.
+    pub(crate) fn has_undoing(&self) -> bool {
+        self.undoing.iter().any(|number| exists(IpcKind::Semaphores, *number))
+    }
+
+    /// It has a new program, or will tell of each object anew before it uses that.
+    pub(crate) fn forget_numbers(&mut self) {
+        *self = IpcUse { undoing: std::mem::take(&mut self.undoing), ..IpcUse::default() };
+    }
+
+    fn note_undoing(&mut self, number: i32) {
+        if self.undoing.len() >= NUMBERS_MAX {
+            self.undoing.retain(|number| exists(IpcKind::Semaphores, *number));
+        }
+        // Beyond that it is bound by the others.
+        if self.undoing.len() < NUMBERS_MAX {
+            self.undoing.insert(number);
+        }
+    }
+
+    /// Those of these segments whose numbers it knows.
+    pub(crate) fn segments(&self, attached: &[i32]) -> Vec<i32> {
+        let knows = |number: &i32| self.numbers.contains(&(IpcKind::SharedMemory, *number));
+        attached.iter().copied().filter(knows).collect()
+    }
+
+    /// What a process that has moved knows.
+    pub(crate) fn of_segments(segments: &[i32]) -> IpcUse {
+        let numbers = segments.iter().map(|number| (IpcKind::SharedMemory, *number));
+        IpcUse { numbers: numbers.take(NUMBERS_MAX).collect(), ..IpcUse::default() }
+    }
+
+    /// What a child knows.
+    pub(crate) fn for_child(&self) -> IpcUse {
+        IpcUse { asks: false, undoing: BTreeSet::new(), ..self.clone() }
+    }
+
+    /// A call has returned.
+    fn learn(&mut self, kind: IpcKind, number: Option<i32>) {
+        self.asks = false;
+        let Some(number) = number.filter(|number| !self.numbers.contains(&(kind, *number))) else {
+            return;
+        };
+        if self.numbers.len() == NUMBERS_MAX {
+            self.numbers.retain(|&(kind, number)| exists(kind, number));
+        }
+        if self.numbers.len() < NUMBERS_MAX {
+            self.numbers.push((kind, number));
+        } else {
+            self.are_more = true;
+        }
+    }
+}
+
+/// Where the kernel lists the objects of a kind (proc(5)).
+fn list_of(kind: IpcKind) -> &'static str {
+    match kind {
+        IpcKind::SharedMemory => "/proc/sysvipc/shm",
+        IpcKind::Semaphores => "/proc/sysvipc/sem",
+        IpcKind::Queue => "/proc/sysvipc/msg",
+    }
+}
+
+/// Whether an object of this number is there, or may be.
+fn exists(kind: IpcKind, number: i32) -> bool {
+    let Ok(list) = or_nothing(std::fs::read_to_string(list_of(kind))) else { return true };
+    has_in_column(&list, 1, number)
+}
+
+/// Kernels keep an object at the place that the lower bits of its number name, or at the next free one; the other bits tell apart those
+/// that were there. So many nodes have so many places each; 4,096 are left above them, as many as there are segments (`SHMMNI`).
+const PLACE_BITS: u32 = 15;
+const NODES: u32 = 112;
+const PLACES: u32 = 256;
+
+/// Has the next object of a kind get a number among this node's: kernels would all begin with 0.
+fn number_next(kind: IpcKind, node: NodeId) -> std::io::Result<()> {
+    static MADE: [AtomicU32; 3] = [const { AtomicU32::new(0) }; 3];
+    let list = std::fs::read_to_string(list_of(kind)).unwrap_or_default();
+    let number = free_number(node, &MADE[kind as usize], &list);
+    match kind {
+        IpcKind::SharedMemory => segments::number_next(number),
+        IpcKind::Semaphores => segments::number_next_semaphores(number),
+        IpcKind::Queue => segments::number_next_queue(number),
+    }
+}
+
+/// The next number of a node whose place no listed object has, if there is one: the next free place may be another node's.
+fn free_number(node: NodeId, made: &AtomicU32, list: &str) -> u32 {
+    let place_of = |number: u32| number % (1 << PLACE_BITS);
+    let numbers = column_of(list, 1).filter_map(|number| number.parse::<u32>().ok());
+    let taken: BTreeSet<u32> = numbers.map(place_of).collect();
+    let next = || {
+        let made = made.fetch_add(1, Ordering::Relaxed);
+        let place = node.member() % NODES * PLACES + made % PLACES;
+        ((made / PLACES) & 0xffff) << PLACE_BITS | place
+    };
+    let free = (0..PLACES).map(|_| next()).find(|number| !taken.contains(&place_of(*number)));
+    free.unwrap_or_else(next)
+}
+
+/// Whether a number is among those of a node.
+fn is_number_of(node: NodeId, number: i32) -> bool {
+    u32::try_from(number).is_ok_and(|it| it % (1 << PLACE_BITS) / PLACES == node.member() % NODES)
+}
+
+fn kind_of(number: u64) -> Result<IpcKind> {
+    Ok(match number {
+        SHMGET => IpcKind::SharedMemory,
+        SEMGET => IpcKind::Semaphores,
+        MSGGET => IpcKind::Queue,
+        _ => return Err(Errno::INVAL),
+    })
+}
+
+/// What a process is about to use.
+pub(crate) enum Wanted {
+    /// An object of System V IPC. `makes`: it is made if there is none.
+    Object { kind: IpcKind, key: i32, makes: bool },
+    /// The same by a number that nothing has here.
+    Numbered(IpcKind, i32),
+    /// A POSIX message queue, to open or to remove.
+    Queue { name: Vec<u8>, makes: bool },
+    /// A file that it maps with `MAP_SHARED`.
+    File(OwnedFd, MapWish),
+    /// A file of the tree that it has mapped so, and is to write from now on.
+    Mapping(Ino),
+    /// A process or thread that it makes a call on.
+    Process(Pid),
+    /// A device of this other node.
+    Device(NodeId),
+    /// A description that lives at this other node.
+    Home(NodeId),
+    /// The name of the terminal with this number.
+    Terminal(u32),
+}
+
+impl Wanted {
+    /// `args`: the number of the system call, the key, the flags.
+    pub(crate) fn object(args: [u64; 5]) -> Result<Wanted> {
+        let [number, key, flags, ..] = args;
+        let kind = kind_of(number)?;
+        let key = u32::try_from(key & 0xffff_ffff).unwrap_or(0).cast_signed();
+        Ok(Wanted::Object { kind, key, makes: flags & CREATE != 0 })
+    }
+
+    /// `args`: the number of the system call that makes such objects, and the object's.
+    pub(crate) fn numbered(args: [u64; 5]) -> Result<Wanted> {
+        Ok(Wanted::Numbered(kind_of(args[0])?, i32::try_from(args[1]).map_err(|_| Errno::INVAL)?))
+    }
+
+    /// `args`: the number of the system call, the address of the name, the flags; `None` for a call about something else.
+    pub(crate) fn queue(memory: &GuestMemory, args: [u64; 5]) -> Result<Option<Wanted>> {
+        let [number, at, flags, ..] = args;
+        let makes = match number {
+            MQ_OPEN => flags & CREATE_QUEUE != 0,
+            MQ_UNLINK => false,
+            _ => return Ok(None),
+        };
+        let name = memory.read_string(at, PATH_BYTES)?;
+        Ok(Some(Wanted::Queue { name, makes }))
+    }
+
+    /// Whether no other node can have it.
+    pub(crate) fn is_new(&self) -> bool {
+        match self {
+            Wanted::Object { key, .. } => *key == PRIVATE,
+            // The kernel says what is wrong with a name that none can have.
+            Wanted::Queue { name, .. } => {
+                name.is_empty() || name.len() > QUEUE_NAME_BYTES_MAX || name.contains(&b'/')
+            }
+            _ => false,
+        }
+    }
+
+    /// By which nodes find it, and whether the asker keeps it if nobody does. None: it is this node's alone. May ask the tree.
+    fn name(&self, node: &Node) -> Result<Option<(SharedName, bool)>> {
+        match self {
+            Wanted::Object { kind, key, makes } => Ok(Some((SharedName::Key(*kind, *key), *makes))),
+            Wanted::Queue { name, makes } => Ok(Some((SharedName::Queue(name.clone()), *makes))),
+            // Who only reads sees what others write, wherever they are.
+            Wanted::File(_, wish) if !wish.writes() => Ok(None),
+            Wanted::File(file, _) => {
+                let stat = fstat(file)?;
+                Ok(node
+                    .is_trees(file, stat.st_dev)?
+                    .then_some((SharedName::Mapped(Ino(stat.st_ino)), true)))
+            }
+            Wanted::Mapping(ino) => Ok(Some((SharedName::Mapped(*ino), true))),
+            Wanted::Numbered(..)
+            | Wanted::Process(_)
+            | Wanted::Device(_)
+            | Wanted::Home(_)
+            | Wanted::Terminal(_) => Ok(None),
+        }
+    }
+
+    /// What the call ends with if the process cannot go.
+    fn refusal(&self) -> Errno {
+        match self {
+            Wanted::Object { makes: true, .. } | Wanted::Queue { makes: true, .. } => Errno::NOSPC,
+            Wanted::Object { makes: false, .. } | Wanted::Queue { makes: false, .. } => {
+                Errno::NOENT
+            }
+            Wanted::File(..) | Wanted::Device(_) => Errno::NODEV,
+            Wanted::Mapping(_) => Errno::ACCESS,
+            Wanted::Numbered(..) => Errno::INVAL,
+            Wanted::Process(_) => Errno::PERM,
+            Wanted::Home(_) | Wanted::Terminal(_) => Errno::REMOTE,
+        }
+    }
+}
+
+impl Node {
+    /// The process is about to learn the number of an object.
+    pub(crate) fn note_use(&self, pid: Pid, wanted: &Wanted) {
+        if let Wanted::Object { kind, key, makes } = *wanted
+            && (makes || key == PRIVATE)
+            && let Err(error) = number_next(kind, self.id)
+        {
+            tracing::debug!(%error, "an object may get a number that another node has");
+        }
+        if matches!(wanted, Wanted::Object { .. }) {
+            self.with(|state, _| {
+                let local = state.locals.get_mut(&pid);
+                local.into_iter().for_each(|local| local.ipc.asks = true);
+            });
+        }
+    }
+
+    /// It will tell of each object anew before it uses that.
+    pub(crate) fn forget_numbers(&self, pid: Pid) {
+        self.with(|state, _| {
+            if let Some(local) = state.locals.get_mut(&pid) {
+                local.ipc.forget_numbers();
+            }
+        });
+    }
+
+    /// It has learnt it, or has not. `args`: the number of the system call, what that returned, and whether something is to be undone.
+    pub(crate) fn note_number(&self, pid: Pid, args: [u64; 5]) -> Result<()> {
+        let kind = kind_of(args[0])?;
+        let number = i32::try_from(args[1].cast_signed()).ok().filter(|number| *number >= 0);
+        self.with(|state, _| {
+            let Some(local) = state.locals.get_mut(&pid) else { return };
+            local.ipc.learn(kind, number);
+            if let (Some(number), 1) = (number, args[2]) {
+                local.ipc.note_undoing(number);
+            }
+        });
+        Ok(())
+    }
+
+    /// Begins to bring a process to the node that has what it wants; the ticket of the call. Its outcome is [`REMOTE_NOT`] if that
+    /// is this node.
+    pub(crate) fn begin_going(self: &Arc<Node>, pid: Pid, wanted: Wanted) -> Result<u64> {
+        self.begin_exchange(pid, |node, ticket, cancelled| async move {
+            let wanted = Arc::new(wanted);
+            node.go_to_keeper(pid, &wanted, &cancelled).await?;
+            let mapped = match &*wanted {
+                Wanted::File(file, wish) => {
+                    node.map_if_spread((pid, ticket), file, *wish, &cancelled).await
+                }
+                _ => None,
+            };
+            let value = mapped.unwrap_or(REMOTE_NOT);
+            Ok((node.id, CallOutcome { value, ..CallOutcome::default() }, Vec::new()))
+        })
+    }
+
+    /// Brings a process to the node that has what it wants, which may itself be moving; ends without an error if that is here.
+    pub(super) async fn go_to_keeper(
+        self: &Arc<Node>,
+        pid: Pid,
+        wanted: &Arc<Wanted>,
+        cancelled: &Notify,
+    ) -> Result<()> {
+        let deadline = Instant::now() + GOES_WITHIN;
+        if let Wanted::Queue { name, makes: true } = &**wanted {
+            self.join_queues(pid, name, deadline, cancelled).await?;
+        }
+        while let Some(keeper) = self.other_keeper(pid, wanted).await? {
+            if !self.go_to(pid, keeper, deadline, cancelled).await? {
+                return Err(wanted.refusal());
+            }
+        }
+        Ok(())
+    }
+
+    /// Brings a process that is to make a message queue to where the others are, if it can go.
+    async fn join_queues(
+        self: &Arc<Node>,
+        pid: Pid,
+        name: &[u8],
+        deadline: Instant,
+        cancelled: &Notify,
+    ) -> Result<()> {
+        let name = SharedName::Queue(name.to_vec());
+        let is_here = without_object(vec![name.clone()]).is_empty();
+        if is_here || self.other_keeper_of(pid, name, false).await?.is_some() {
+            return Ok(());
+        }
+        while let Some(keeper) = self.other_keeper_of(pid, SharedName::Queues, true).await?
+            && self.go_to(pid, keeper, deadline, cancelled).await?
+        {}
+        Ok(())
+    }
+
+    /// Moves a process to a node. Returns whether it should be tried again; else it stays.
+    ///
+    /// # Errors
+    /// `EINTR`: it has gone, its thread parks, or a signal has come. A move goes on.
+    pub(crate) async fn go_to(
+        self: &Arc<Node>,
+        pid: Pid,
+        to: NodeId,
+        deadline: Instant,
+        cancelled: &Notify,
+    ) -> Result<bool> {
+        if self.stays(pid, to) {
+            return Ok(false);
+        }
+        // Its memory is spread first: a try that fails for that would answer who asks again.
+        let wish = MoveWish { no_wait: true, company: Company::Few, ..MoveWish::default() };
+        let going = async {
+            let Some(Err(refusal)) = self.move_away(MoveRequest { pid, to, wish }).await else {
+                // It has gone, there or elsewhere, and makes its call anew.
+                return Err(Errno::INTR);
+            };
+            if refusal.is_passing() && Instant::now() < deadline {
+                tokio::time::sleep(GOES_AGAIN_AFTER).await;
+                return Ok(true);
+            }
+            tracing::info!(%pid, %to, %refusal, "a process cannot go to what it uses");
+            self.note(pid, format!("cannot go to {to}, which has what it uses: {refusal}"));
+            Ok(false)
+        };
+        tokio::select! {
+            again = going => again,
+            () = cancelled.notified() => Err(Errno::INTR),
+        }
+    }
+
+    /// Whether it is known that a process cannot go to a node. A try that fails late has parked who waits for it, so that he asks again.
+    fn stays(&self, pid: Pid, to: NodeId) -> bool {
+        let (was_refused, host_pid) = self.with(|state, _| {
+            let local = state.locals.get_mut(&pid);
+            (local.is_some_and(|local| local.settled.was_just_refused(to)), state.host_pid(pid))
+        });
+        was_refused || host_pid.is_some_and(|host_pid| self.check_namespaces(host_pid).is_err())
+    }
+
+    /// Which other node has what a process wants.
+    async fn other_keeper(
+        self: &Arc<Node>,
+        pid: Pid,
+        wanted: &Arc<Wanted>,
+    ) -> Result<Option<NodeId>> {
+        if matches!(**wanted, Wanted::Home(home) if home == self.id) {
+            // It has followed the process here, which gets the description itself only by arriving.
+            let mut peers = self.mesh.iter().flat_map(|mesh| mesh.peers()).map(|peer| peer.node);
+            // One that was emptied may be switched off at any moment.
+            let detour = peers.find(|node| self.policy.takes_programs(*node));
+            return detour.map(Some).ok_or(wanted.refusal());
+        }
+        if let Wanted::Device(node) | Wanted::Home(node) = **wanted {
+            return Ok(Some(node));
+        }
+        if let Wanted::Terminal(number) = **wanted {
+            return self.keeper_of_terminal(number).await;
+        }
+        if let Wanted::Process(other) = &**wanted {
+            return Ok(self.node_of(*other).await.filter(|node| *node != self.id));
+        }
+        if let Wanted::Numbered(kind, number) = **wanted {
+            let peers = self.mesh.iter().flat_map(|mesh| mesh.peers()).map(|peer| peer.node);
+            let makers: Vec<NodeId> = peers.filter(|node| is_number_of(*node, number)).collect();
+            for maker in makers {
+                if self.is_bound_at(maker, SharedName::Number(kind, number)).await {
+                    return Ok(Some(maker));
+                }
+            }
+            return Ok(None);
+        }
+        // The tree may be asked.
+        let (node, asked) = (self.clone(), wanted.clone());
+        let named = self.runtime.spawn_blocking(move || asked.name(&node));
+        let name = named.await.unwrap_or(Err(Errno::IO))?;
+        let Some((name, claims)) = name else { return Ok(None) };
+        let keeper = self.other_keeper_of(pid, name, claims).await?;
+        if keeper.is_none() {
+            self.note_use(pid, wanted);
+        }
+        Ok(keeper)
+    }
+
+    /// Which other node has what a name is of. `claims`: else this one does, for the process.
+    pub(crate) async fn other_keeper_of(
+        self: &Arc<Node>,
+        pid: Pid,
+        name: SharedName,
+        claims: bool,
+    ) -> Result<Option<NodeId>> {
+        if claims {
+            self.note_name(name.clone(), Some(pid));
+        }
+        self.away.settled(&name).await;
+        let mut not = None;
+        for _ in 0..TURNS_MAX {
+            let found = self.find_keeper_but(name.clone(), claims, not).await?;
+            match found.map(|keeper| keeper.node).filter(|node| *node != self.id) {
+                Some(keeper) if !self.is_bound_at(keeper, name.clone()).await => not = found,
+                other => return Ok(other),
+            }
+        }
+        // It claims the name again and again: that is where it is to be made.
+        Ok(not.filter(|_| claims).map(|keeper| keeper.node))
+    }
+}
+
+/// Those of these names that nothing of this node's kernel has: of objects of System V IPC (`/proc/sysvipc`), of message queues, of
+/// mapped files, and abstract ones of sockets.
+/// Others are not judged.
+pub(crate) fn without_object(mut names: Vec<SharedName>) -> Vec<SharedName> {
+    let mapped = match names.iter().any(|name| matches!(name, SharedName::Mapped(_))) {
+        true => crate::moving::files_mapped_for_writing(),
+        false => Ok(BTreeSet::new()),
+    };
+    let sockets = LazyCell::new(|| std::fs::read("/proc/net/unix"));
+    names.retain(|name| match name {
+        SharedName::Abstract { kind, name } => {
+            sockets.as_ref().is_ok_and(|sockets| !is_listed(sockets, *kind, name))
+        }
+        SharedName::Key(kind, key) => {
+            std::fs::read_to_string(list_of(*kind)).is_ok_and(|list| !has_in_column(&list, 0, *key))
+        }
+        SharedName::Number(kind, number) => !exists(*kind, *number),
+        SharedName::Queue(name) => {
+            let path = [QUEUES.as_bytes(), b"/", name].concat();
+            stat(path).err() == Some(Errno::NOENT)
+        }
+        SharedName::Queues => {
+            or_nothing(std::fs::read_dir(QUEUES).map(|mut all| all.next().is_some())) == Ok(false)
+        }
+        SharedName::Mapped(Ino(ino)) => mapped.as_ref().is_ok_and(|mapped| !mapped.contains(ino)),
+        _ => false,
+    });
+    names
+}
+
+/// Keys are in the first column, numbers in the second.
+fn column_of(list: &str, column: usize) -> impl Iterator<Item = &str> {
+    list.lines().skip(1).filter_map(move |line| line.split_whitespace().nth(column))
+}
+
+fn has_in_column(list: &str, column: usize, wanted: i32) -> bool {
+    let wanted = wanted.to_string();
+    column_of(list, column).any(|found| found == wanted)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn who_has_a_number_that_means_nothing_elsewhere_is_bound() {
+        let _segment = match dunix_linux::segments::Attached::make(23 << 15 | 4712, 0, 4096) {
+            Err(Errno::ACCESS | Errno::NOENT) => return, // Not root, or the kernel does not let choose.
+            made => made.unwrap(),
+        };
+        let mut used = IpcUse::default();
+        assert!(!used.is_bound(&[]));
+        used.asks = true;
+        assert!(used.is_bound(&[]) && !used.for_child().is_bound(&[]));
+        used.learn(IpcKind::SharedMemory, Some(23 << 15 | 4712));
+        used.learn(IpcKind::SharedMemory, Some(23 << 15 | 4713));
+        assert!(used.is_bound(&[]) && used.for_child().is_bound(&[]), "one is there");
+        assert!(!used.is_bound(&[23 << 15 | 4712]), "it goes along, and the other is no more");
+        assert_eq!(used.segments(&[23 << 15 | 4712, 5]), [23 << 15 | 4712]);
+        dunix_linux::segments::remove(23 << 15 | 4712).unwrap();
+    }
+
+    #[test]
+    fn numbers_that_come_round_pass_over_what_is_still_there() {
+        let (node, made) = (NodeId(2), AtomicU32::new(2 * PLACES - 2));
+        // From the first round, at the last two places of the node.
+        let list = "key semid\n0 766\n0 767\n";
+        assert_eq!(free_number(node, &made, list), 2 << PLACE_BITS | 512);
+        assert_eq!(free_number(node, &made, list), 2 << PLACE_BITS | 513);
+    }
+
+    #[test]
+    fn keys_are_in_the_first_column_and_numbers_in_the_second() {
+        let list = "       key      shmid perms\n  -1095794485          0   644\n        42          1   600\n";
+        let has_key = |key| has_in_column(list, 0, key);
+        assert!(has_key(42) && has_key(-1_095_794_485) && !has_key(1) && !has_key(644));
+        assert!(has_in_column(list, 1, 1) && !has_in_column(list, 1, 42));
+        assert!(!has_in_column("", 0, 0));
+    }
+
+    #[test]
+    fn what_cannot_be_looked_for_is_not_gone() {
+        dunix_linux::shortage::with_free_descriptors(0, || {
+            let number = SharedName::Number(IpcKind::Semaphores, 7);
+            let names = vec![number, SharedName::Queues, SharedName::Mapped(Ino(7))];
+            assert!(without_object(names).is_empty());
+        });
+    }
+}

@@ -1,0 +1,237 @@
+//! Descriptors that come with the bytes of a relayed socket (unix(7), `SCM_RIGHTS`), who sends them (`SCM_CREDENTIALS`), urgent bytes (tcp(7), `MSG_OOB`),
+//! and the word that its peer reads no more (shutdown(2), `SHUT_RD`).
+//!
+//! ```text
+//!  send_from --all before has arrived--> bear --call: bytes, images--> admit -> receive_into
+//! ```
+//! Such a message leaves the stream: it is a call, made once all earlier bytes have been
+//! consumed and answered once its own are in the other socket. So it keeps its place, and what is not
+//! delivered is let go on both sides.
+
+use crate::node::{Node, lock};
+use crate::remote::holder::calls::outcome_of;
+use crate::remote::holder::passing::Passed;
+use crate::remote::home::credentials::Known;
+use crate::remote::home::execute::failed;
+use crate::remote::home::in_transit::Hands;
+use crate::remote::home::sockets::for_credentials;
+use bytes::Bytes;
+use dunix_ids::{NodeId, ObjectId, Pid};
+use dunix_linux::{Errno, Result};
+use dunix_transport::{PATIENCE, StreamSender};
+use dunix_wire::Topic;
+use dunix_wire::processes::{
+    BorneKind, BorneMessage, CallExtra, CallOutcome, DescriptorImage, ProcessesCall,
+};
+use std::collections::BTreeMap;
+use std::os::fd::OwnedFd;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::{Duration, Instant};
+use tokio::sync::{mpsc, oneshot};
+
+/// A message may wait for room in its socket for ever, as its bytes may.
+const FOREVER: Duration = Duration::from_secs(365 * 86400);
+/// The answer where no such socket is relayed, and how soon it is asked again then. If it is no longer, its stream ends, too.
+const NO_RELAY: Errno = Errno::NOTCONN;
+const AGAIN_AFTER: Duration = Duration::from_millis(2);
+
+/// The relayed sockets of this node, and who is at the other end.
+#[derive(Debug, Default)]
+pub(crate) struct Bearings(Mutex<BTreeMap<Ending, (NodeId, Inlet)>>);
+
+/// Takes the messages for one socket. Boxed: a channel has room for dozens from the start.
+type Inlet = mpsc::Sender<Box<Message>>;
+
+/// The object at the home, and whether this is the end there: a node can have both.
+type Ending = (ObjectId, bool);
+
+/// A message for a socket of this node.
+#[derive(Debug)]
+pub(super) struct Message {
+    pub(super) bytes: Vec<u8>,
+    pub(super) descriptors: Vec<OwnedFd>,
+    pub(super) kind: BorneKind,
+    /// Who it is, of [`BorneKind::Sender`].
+    pub(super) sender: Option<Known>,
+    /// Told when all is in the socket.
+    pub(super) done: oneshot::Sender<()>,
+}
+
+/// Sends messages from a relayed socket of this node.
+#[derive(Clone)]
+pub(super) struct Bearer {
+    node: Arc<Node>,
+    to: NodeId,
+    own: Ending,
+}
+
+/// The messages for a relayed socket of this node, as long as it is relayed.
+pub(super) struct Borne {
+    node: Weak<Node>,
+    own: Ending,
+    messages: mpsc::Receiver<Box<Message>>,
+}
+
+impl Drop for Borne {
+    fn drop(&mut self) {
+        if let Some(node) = self.node.upgrade() {
+            lock(&node.bearings.0).remove(&self.own);
+        }
+    }
+}
+
+impl Borne {
+    pub(super) async fn next(&mut self) -> Box<Message> {
+        match self.messages.recv().await {
+            Some(message) => message,
+            None => std::future::pending().await,
+        }
+    }
+}
+
+impl Bearer {
+    pub(super) fn hands(&self) -> &Arc<Hands> {
+        self.node.passing.hands()
+    }
+
+    /// Sends a message in its place behind what the stream has sent; an error if the other end is gone.
+    /// Descriptors that cannot be sent are lost, their bytes are not.
+    pub(super) async fn bear(
+        &self,
+        stream: &mut StreamSender,
+        bytes: Bytes,
+        descriptors: Vec<OwnedFd>,
+    ) -> core::result::Result<(), ()> {
+        let Ok(mut offer) = self.node.describe_received(self.to, descriptors).await else {
+            return stream.send(bytes).await.map_err(drop);
+        };
+        let (bytes, images) = (bytes.to_vec(), std::mem::take(&mut offer.descriptors));
+        let outcome = self.call(stream, bytes, images, BorneKind::Plain).await?;
+        if outcome.extra == CallExtra::Taken {
+            offer.was_taken();
+        }
+        if outcome.value < 0 { Err(()) } else { Ok(()) }
+    }
+
+    /// The same with an urgent byte. Where the other end cannot have one, it is lost.
+    pub(super) async fn bear_urgent(
+        &self,
+        stream: &mut StreamSender,
+        byte: u8,
+    ) -> core::result::Result<(), ()> {
+        self.call(stream, vec![byte], Vec::new(), BorneKind::Urgent).await.map(drop)
+    }
+
+    /// The same with whom the control data of the next bytes names.
+    pub(super) async fn bear_sender(
+        &self,
+        stream: &mut StreamSender,
+        mut control: Vec<u8>,
+    ) -> core::result::Result<(), ()> {
+        let mut words = [0; 3];
+        for_credentials(&mut control, |credentials| {
+            self.node.rename(credentials);
+            words = std::array::from_fn(|at| u32::from_ne_bytes(credentials.as_chunks().0[at]));
+        });
+        let [pid, uid, gid] = words;
+        self.call(stream, Vec::new(), Vec::new(), BorneKind::Sender { pid, uid, gid })
+            .await
+            .map(drop)
+    }
+
+    /// Has the other end take no more from its peer. That has no place among the bytes.
+    pub(super) fn bear_refusal(self) {
+        let body = self.body_of(Vec::new(), Vec::new(), BorneKind::Refusal);
+        tokio::spawn(async move { self.send(body).await });
+    }
+
+    async fn call(
+        &self,
+        stream: &mut StreamSender,
+        bytes: Vec<u8>,
+        descriptors: Vec<DescriptorImage>,
+        kind: BorneKind,
+    ) -> core::result::Result<CallOutcome, ()> {
+        stream.drained().await.map_err(drop)?;
+        let (body, began) = (self.body_of(bytes, descriptors, kind), Instant::now());
+        // A first message may overtake the opening of its stream.
+        let sent = async {
+            loop {
+                let outcome = self.send(body.clone()).await.ok_or(())?;
+                if outcome.value != failed(NO_RELAY).value || began.elapsed() > PATIENCE {
+                    return Ok(outcome);
+                }
+                tokio::time::sleep(AGAIN_AFTER).await;
+            }
+        };
+        tokio::select! {
+            outcome = sent => outcome,
+            _ = stream.closed() => Err(()),
+        }
+    }
+
+    fn body_of(
+        &self,
+        bytes: Vec<u8>,
+        descriptors: Vec<DescriptorImage>,
+        kind: BorneKind,
+    ) -> Vec<u8> {
+        let (relay, is_home) = self.own;
+        let message = BorneMessage { relay, is_for_home: !is_home, bytes, descriptors, kind };
+        dunix_wire::encode(&ProcessesCall::Bear(message))
+    }
+
+    async fn send(&self, body: Vec<u8>) -> Option<CallOutcome> {
+        let answer = self.node.mesh.as_ref()?.call(self.to, Topic::Processes, body, FOREVER).await;
+        Some(outcome_of(answer.ok().as_deref()))
+    }
+}
+
+impl Node {
+    /// What carries messages from and to a relayed socket of this node.
+    pub(super) fn bearing(self: &Arc<Node>, to: NodeId, own: Ending) -> (Bearer, Borne) {
+        let (sender, messages) = mpsc::channel(1);
+        lock(&self.bearings.0).insert(own, (to, sender));
+        let borne = Borne { node: Arc::downgrade(self), own, messages };
+        (Bearer { node: self.clone(), to, own }, borne)
+    }
+
+    /// A peer has borne a message here.
+    pub(crate) async fn take_borne(
+        self: &Arc<Node>,
+        from: NodeId,
+        message: BorneMessage,
+    ) -> CallOutcome {
+        let BorneMessage { relay, is_for_home, bytes, descriptors, kind } = message;
+        let known = lock(&self.bearings.0).get(&(relay, is_for_home)).cloned();
+        let Some((_, messages)) = known.filter(|(peer, _)| *peer == from) else {
+            return failed(NO_RELAY);
+        };
+        let _in_hand = self.passing.hands().take();
+        let descriptors = self.delivered(descriptors).await.unwrap_or_else(|error| {
+            tracing::warn!(node = %self.id, %from, %error, "descriptors of a message are lost");
+            Vec::new()
+        });
+        let (done, told) = oneshot::channel();
+        let sender = match kind {
+            BorneKind::Sender { pid, uid, gid } if let Some(pid) = Pid::new(pid) => {
+                self.sender(pid, Some([uid, gid])).await
+            }
+            _ => None,
+        };
+        let message = Message { bytes, descriptors, kind, sender, done };
+        let is_done = messages.send(Box::new(message)).await.is_ok() && told.await.is_ok();
+        let outcome = if is_done { CallOutcome::default() } else { failed(Errno::PIPE) };
+        // Delivered or not, the descriptors were this node's to let go.
+        CallOutcome { extra: CallExtra::Taken, ..outcome }
+    }
+
+    /// What goes into a socket of this node for what a peer has described.
+    pub(crate) async fn delivered(
+        self: &Arc<Node>,
+        images: Vec<DescriptorImage>,
+    ) -> Result<Vec<OwnedFd>> {
+        let admitted: Vec<Passed> = self.admit(images).await?;
+        admitted.into_iter().map(|passed| self.underway(passed)).collect()
+    }
+}

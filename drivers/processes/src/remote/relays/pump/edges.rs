@@ -1,0 +1,121 @@
+//! One epoll set for the pipes of all pumps. It keeps a waker for each, where the runtime would take 256 bytes.
+//!
+//! ```text
+//! armed --epoll: it is ready--> has an edge --its pump has to wait again--> armed
+//! ```
+//! One that is not armed wakes nobody, however often it is written to while its pump works or pauses.
+//! Invariant: no waker is woken or dropped under the lock: it may own a pump, which leaves the set when it is dropped.
+
+use crate::node::lock;
+use crate::remote::home::watch::follow;
+use dunix_linux::Result;
+use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, Waker};
+use tokio::runtime::Handle;
+
+#[derive(Debug)]
+pub(crate) struct Edges {
+    set: OwnedFd,
+    /// By the numbers of descriptors, as many as a daemon may have. `None`: it has an edge.
+    wakers: Mutex<Vec<Option<Waker>>>,
+}
+
+/// A descriptor in the set.
+pub(super) struct Watched {
+    edges: Arc<Edges>,
+    fd: Arc<OwnedFd>,
+}
+
+/// Dropped with its runtime, it lets go of the pumps that sleep.
+struct Watcher(Arc<Edges>);
+
+impl Edges {
+    pub(crate) fn new() -> Result<Arc<Edges>> {
+        Ok(Arc::new(Edges { set: epoll::create(CreateFlags::CLOEXEC)?, wakers: Mutex::default() }))
+    }
+
+    /// Has a runtime wake who waits, as long as it lives.
+    pub(crate) fn serve_on(self: &Arc<Edges>, runtime: &Handle) -> Result<()> {
+        let set = rustix::io::fcntl_dupfd_cloexec(&self.set, 0)?;
+        let watcher = Watcher(self.clone());
+        runtime.spawn(follow(set, move |numbers| watcher.wake(numbers)));
+        Ok(())
+    }
+
+    /// Adds a descriptor, [armed](Watched::arm).
+    pub(super) fn watch(
+        self: &Arc<Edges>,
+        fd: Arc<OwnedFd>,
+        events: EventFlags,
+    ) -> Result<Watched> {
+        let watched = Watched { edges: self.clone(), fd };
+        watched.forget();
+        let data = EventData::new_u64(watched.number() as u64);
+        epoll::add(&self.set, watched.fd(), data, events | EventFlags::ONESHOT)?;
+        Ok(watched)
+    }
+
+    fn change<R>(&self, number: usize, change: impl FnOnce(&mut Option<Waker>) -> R) -> R {
+        let mut wakers = lock(&self.wakers);
+        if wakers.len() <= number {
+            wakers.resize(number + 1, None);
+        }
+        change(&mut wakers[number])
+    }
+}
+
+impl Watched {
+    pub(super) fn fd(&self) -> &OwnedFd {
+        &self.fd
+    }
+
+    /// Its next edge is when one of these events holds, a hang-up or an error, which may be now.
+    pub(super) fn arm(&self, events: EventFlags) -> Result<()> {
+        self.forget();
+        let data = EventData::new_u64(self.number() as u64);
+        epoll::modify(&self.edges.set, self.fd(), data, events | EventFlags::ONESHOT)
+    }
+
+    /// Waits until it has an edge, which may be that of an earlier descriptor of its number. One may wait at a time.
+    pub(super) fn poll_edge(&self, cx: &mut Context<'_>) -> Poll<()> {
+        let renew = |waker: &mut Waker| std::mem::replace(waker, cx.waker().clone());
+        let former = self.edges.change(self.number(), |it| it.as_mut().map(renew));
+        if former.is_some() { Poll::Pending } else { Poll::Ready(()) }
+    }
+
+    /// Forgets its edge, and who waited for one.
+    fn forget(&self) {
+        drop(self.edges.change(self.number(), |it| it.replace(Waker::noop().clone())));
+    }
+
+    fn number(&self) -> usize {
+        self.fd().as_raw_fd().cast_unsigned() as usize
+    }
+}
+
+impl Drop for Watched {
+    fn drop(&mut self) {
+        // A close would not do: its description may have other descriptors.
+        let _ = epoll::delete(&self.edges.set, self.fd());
+        self.forget();
+    }
+}
+
+impl Watcher {
+    fn wake(&self, numbers: &[u64]) -> Option<()> {
+        for number in numbers {
+            let waker = self.0.change(usize::try_from(*number).ok()?, Option::take);
+            waker.into_iter().for_each(Waker::wake);
+        }
+        Some(())
+    }
+}
+
+impl Drop for Watcher {
+    fn drop(&mut self) {
+        let wakers = std::mem::take(&mut *lock(&self.0.wakers));
+        wakers.into_iter().flatten().for_each(Waker::wake);
+    }
+}
