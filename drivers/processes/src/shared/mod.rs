@@ -13,7 +13,7 @@
 //! **Who sleeps on a word** (futex(2)) is woken by his own kernel if the word changes at his node. If it changes elsewhere, he is
 //! interrupted as for a move, so that his call looks at the word again.
 //!
-//! Owns: the memory from when it is spread, its pages and their ways. Refuses: which processes use it, and from where (`moving/spread.rs`).
+//! Owns: the memory from when it is spread, its pages and their ways. Refuses: which processes use it, and from where (`moving/sharing/spread.rs`).
 //! Everything here runs on the threads that bring pages ([`crate::threads`]), and waits for nothing of a guest.
 
 mod home;

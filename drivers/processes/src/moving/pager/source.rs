@@ -7,7 +7,7 @@
 use super::frames::compress;
 use super::pending::Pending;
 use super::working_set::WorkingSet;
-use crate::moving::objects::{Found, Objects};
+use crate::moving::sharing::objects::{Found, Objects};
 use bytes::{Bytes, BytesMut};
 use dunix_linux::guest_memory::GuestMemory;
 use dunix_linux::page_scan::PageScan;

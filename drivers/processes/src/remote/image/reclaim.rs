@@ -1,7 +1,7 @@
 //! What the processes of an image had of the fabric, and anybody may have got since: ports, locks of descriptions, and files that they
 //! write by mappings. It is asked for as programs do, without waiting, when all of the image is sound and nothing of it runs.
 //!
-//! Refuses: to judge who may have a port (`moving/rights.rs`). A lock is taken by a descriptor of the process, which is the right to it.
+//! Refuses: to judge who may have a port (`moving/checkpoint/rights.rs`). A lock is taken by a descriptor of the process, which is the right to it.
 
 use crate::host;
 use crate::moving::make_known;

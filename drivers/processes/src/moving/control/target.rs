@@ -1,0 +1,197 @@
+//! The target's task of one move: makes the processes ready, then does what it is ordered.
+
+use super::handover::Order;
+use super::source::micros;
+use crate::call::errno_of;
+use crate::inspect::ProcessEvent;
+use crate::moving::parked::script::host;
+use crate::moving::{Arrival, Arriving, Made};
+use crate::node::{KILLED, Node};
+use crate::remote::CameBy;
+use dunix_ids::{NodeId, Pid};
+use dunix_linux::Errno;
+use dunix_migration::Input;
+use dunix_wire::decode;
+use dunix_wire::processes::resident::ResidentImage;
+use dunix_wire::processes::{
+    Departure, Member, MoveId, Package, PagesHeader, ProcessRecord, Refusal, Rusage,
+};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Instant;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+
+impl Node {
+    /// Runs the move to its end.
+    pub(super) async fn come(
+        self: Arc<Node>,
+        id: MoveId,
+        from: NodeId,
+        package: Package,
+        mut orders: mpsc::Receiver<Order>,
+    ) {
+        let came = Instant::now();
+        let Package { members, frozen_micros, if_welcome, given_up, pattern, .. } = package;
+        let records: Vec<ProcessRecord> =
+            members.iter().map(|member| member.record.clone()).collect();
+        let is_drafted = members.iter().all(|member| member.is_drafted);
+        let prepared = if if_welcome && !self.policy.takes_programs(self.id) {
+            // Whoever sends them has not heard of that yet.
+            Err(Refusal::TargetFull)
+        } else {
+            self.prepare_all((id, from), members, pattern, &mut orders).await
+        };
+        self.forget_laid(id);
+        let (arrivals, objects) = match prepared {
+            Ok(prepared) => prepared,
+            Err(refusal) => return self.advance_move(Input::Failed { id, refusal }),
+        };
+        self.advance_move(Input::Ready { id });
+        // Anything else than the one order drops the arrivals, and with them the host processes.
+        if let Some(Order::Adopt) = orders.recv().await {
+            let pids: Vec<Pid> = records.iter().map(|record| record.pid).collect();
+            let taken_in = self.take_in((id, from), records, arrivals, (&objects, given_up));
+            let Some(arriving) = taken_in.await else { return };
+            let frozen_micros = frozen_micros.saturating_add(micros(came.elapsed()));
+            for &pid in &pids {
+                self.announce(|| ProcessEvent::Moved { pid, from, frozen_micros });
+            }
+            if let Some(pattern) = pattern {
+                self.lay_spare(from, pattern);
+            }
+            // Who comes without a draft stands still for want of one. Otherwise the pages go first.
+            if !is_drafted {
+                self.ready_a_shell();
+            }
+            let (mut bytes, mut lost) = (0, Vec::new());
+            for (pid, arriving) in pids.into_iter().zip(arriving) {
+                // Pages that never come are the end of the process, which needs none then.
+                match arriving.complete().await {
+                    Ok(more) => bytes += more,
+                    Err(_) => lost.push(pid),
+                }
+            }
+            self.advance_move(Input::Whole { id, bytes, lost });
+            self.arrived.notify_waiters();
+            if is_drafted {
+                self.ready_a_shell();
+            }
+        }
+    }
+
+    /// Makes all processes of a move ready, side by side. If one cannot be, none is.
+    async fn prepare_all(
+        self: &Arc<Node>,
+        (id, from): (MoveId, NodeId),
+        members: Vec<Member>,
+        pattern: Option<MoveId>,
+        orders: &mut mpsc::Receiver<Order>,
+    ) -> Result<(Vec<Arrival>, Arc<Made>), Refusal> {
+        for member in &members {
+            self.after_last_stay(member.record.pid).await.map_err(refusal_of)?;
+        }
+        let decoded = members.iter().map(|member| decode::<ResidentImage>(&member.image));
+        let images = decoded.collect::<Result<Vec<_>, _>>().map_err(|_| Refusal::Protocol)?;
+        let (Some(first), Some(asked)) = (images.first(), members.first()) else {
+            return Err(Refusal::Protocol);
+        };
+        let (objects, asked) =
+            (Arc::new(Made::make(self, from, &first.common).await?), asked.record.pid);
+        let mut preparing = JoinSet::new();
+        for ((member, Member { record, is_drafted, .. }), image) in (0..).zip(members).zip(images) {
+            let (node, objects) = (self.clone(), objects.clone());
+            let laid = self.take_laid(id, record.pid).filter(|_| is_drafted);
+            if is_drafted && laid.is_none() && pattern.is_none() {
+                return Err(host(Errno::STALE, "finding what was made ready for it"));
+            }
+            preparing.spawn_on(
+                async move {
+                    let pages = PagesHeader { id, member };
+                    let laid = match pattern.filter(|_| is_drafted) {
+                        Some(pattern) => match node.laid_by(from, pattern).await {
+                            Ok(laid) => Some(laid),
+                            Err(refusal) => return (member, record.pid, Err(refusal)),
+                        },
+                        None => laid,
+                    };
+                    let arrival =
+                        Arrival::prepare(&node, from, pages, &record, image, objects, laid);
+                    (member, record.pid, arrival.await)
+                },
+                &self.runtime,
+            );
+        }
+        let mut arrivals = BTreeMap::new();
+        while let Some(prepared) = tokio::select! {
+            prepared = preparing.join_next() => prepared,
+            // The only one before they are ready is to discard them.
+            _ = orders.recv() => return Err(Refusal::Cancelled),
+        } {
+            let (member, pid, arrival) = prepared.map_err(|_| Refusal::ShuttingDown)?;
+            arrivals.insert(member, arrival.map_err(|refusal| refusal.about(pid, asked))?);
+        }
+        objects.seal()?;
+        Ok((arrivals.into_values().collect(), objects))
+    }
+
+    /// Makes them processes of this node, all in one step, and lets them run.
+    async fn take_in(
+        self: &Arc<Node>,
+        (id, from): (MoveId, NodeId),
+        records: Vec<ProcessRecord>,
+        mut arrivals: Vec<Arrival>,
+        (objects, given_up): (&Made, Vec<(u64, u32)>),
+    ) -> Option<Vec<Arriving>> {
+        let pids: Vec<Pid> = records.iter().map(|record| record.pid).collect();
+        let adopted = self.with(|state, now| {
+            if state.is_shutting_down {
+                return Err(Refusal::ShuttingDown);
+            }
+            if arrivals.iter().any(Arrival::has_ended) {
+                return Err(Refusal::Ended);
+            }
+            let adopted = state.table.adopt_moving(now, from, records);
+            adopted.map_err(|errno| refusal_of(errno_of(errno)))?;
+            let came_by = CameBy::new(from, Departure::Move(id), false);
+            for (arrival, &pid) in arrivals.iter_mut().zip(&pids) {
+                if let Err(errno) = arrival.bind(state, now) {
+                    // It is adopted, and whoever was told so cannot be told otherwise.
+                    tracing::error!(node = %self.id, %pid, %errno, "a process is lost at its arrival");
+                    state.table.exited(now, pid, KILLED, Rusage::default());
+                } else if let Some(local) = state.locals.get_mut(&pid) {
+                    local.remote.came_by = Some(came_by.clone());
+                }
+            }
+            Ok(())
+        });
+        if let Err(refusal) = adopted {
+            self.advance_move(Input::CannotAdopt { id, refusal });
+            return None;
+        }
+        self.settle_effects();
+        let take_back = |(serial, times)| self.homes.take_back(serial, from, times);
+        let closing: Vec<_> = given_up.into_iter().filter_map(take_back).collect();
+        objects.publish().await;
+        self.adopt_names(arrivals.iter().flat_map(Arrival::shared_files).collect()).await;
+        for closed in closing {
+            closed.await;
+        }
+        pids.first().into_iter().for_each(|pid| objects.start_relays(self, *pid));
+        let bytes = arrivals.iter().map(Arrival::bytes).sum();
+        let arriving = arrivals.into_iter().map(Arrival::release).collect();
+        for pid in pids {
+            self.note(pid, format!("came from {from} while it ran, with {bytes} bytes"));
+        }
+        self.advance_move(Input::Adopted { id, bytes, is_whole: false });
+        Some(arriving)
+    }
+}
+
+fn refusal_of(errno: Errno) -> Refusal {
+    match errno {
+        Errno::AGAIN => Refusal::TargetFull,
+        Errno::HOSTUNREACH => Refusal::NodeNotLive,
+        _ => Refusal::Protocol,
+    }
+}

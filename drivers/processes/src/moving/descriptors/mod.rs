@@ -1,0 +1,21 @@
+//! Open file descriptions that go along with processes. Those that stay at a home are [`crate::remote`]'s.
+//!
+//! - [`opened`] - what frozen processes have open, and who else has it
+//! - [`pipes`] - pipes, with what is in them
+//! - [`joined_pipes`] - pipes that lead by way of other nodes, in a checkpoint
+//! - [`socket_pairs`] - socket pairs, with what is in them
+//! - [`connections`] - connected sockets, whose bytes follow
+//! - [`files`] - files whose offset they share
+//! - [`lookups`] - files that are read are looked up ahead
+//! - [`written_files`] - files that are written are opened side by side
+//! - [`sigio`] - descriptions that signal their process
+
+pub(super) mod connections;
+pub(super) mod files;
+pub(super) mod joined_pipes;
+mod lookups;
+pub(super) mod opened;
+pub(super) mod pipes;
+pub(super) mod sigio;
+pub(super) mod socket_pairs;
+pub(super) mod written_files;

@@ -1,0 +1,756 @@
+//! The target's side: a fresh host process becomes the one that the image describes.
+//!
+//! ```text
+//! shell -> its memory is mapped -> pages come, descriptors and identity are made
+//!       -> threads are made -> each resumes -> bind (the table has it) -> release
+//! ```
+
+use super::image::Facts;
+use super::pending::{Member, Pending};
+use super::restore::{self, Batch};
+use super::shell::{FIRST, Shell};
+use super::{clocks, program, timers};
+use crate::balance::Settled;
+use crate::config::{LocksAnswer, LocksComing, PlaceWish};
+use crate::moving::checkpoint::load::Given;
+use crate::moving::checkpoint::{dump, rights};
+use crate::moving::control::admission::Room;
+use crate::moving::descriptors::sigio;
+use crate::moving::descriptors::written_files::Written;
+use crate::moving::memory::dirty_tracking::held_by;
+use crate::moving::memory::draft::{Laid, kept, not_kept};
+use crate::moving::memory::pages::Sink;
+use crate::moving::memory::postcopy::{self, Unreleased};
+use crate::moving::memory::{mappings, policies, protections, smaps};
+use crate::moving::pager::{Incoming, Paging, PagingEnd, StageError, WorkingSet};
+use crate::moving::parked::hall::{Hall, Parked};
+use crate::moving::parked::script::{Outcome, Particulars, Script, collect, host};
+use crate::moving::sharing::rebuilt::Made;
+use crate::node::{Local, Node, State};
+use crate::ops::{bits, high_bits};
+use crate::remote::{Dismissal, IpcUse, Late, Owner, PendingRelay, Rebuilt, RemoteTable};
+use dunix_guest_abi::layout::ARRIVAL_STACKS;
+use dunix_guest_abi::moving::{
+    ARRIVAL_STACK_BYTES, ARRIVAL_STACKS_MAX, HAS_CONNECTIONS, RESUME_PROCESS, SCRIPT_DATA_BYTES,
+    SCRIPT_RESUME,
+};
+use dunix_ids::{Ino, NodeId, Pid};
+use dunix_linux::Errno;
+use dunix_migration::PREPARE_WAIT_MAX;
+use dunix_wire::processes::image::UNDRAINED_MAX;
+use dunix_wire::processes::resident::{
+    Backing, Mapping, PROCESSORS_BYTES_MAX, ResidentImage, Rights, ThreadImage,
+};
+use dunix_wire::processes::{PagesHeader, ProcessRecord, Refusal, SharedName};
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::oneshot;
+
+/// Longest time from an image to a process that could run: who reads it may have much to read.
+const RESTORE_WAIT: Duration = Duration::from_secs(600);
+const HUGE_PAGE_BYTES: u64 = 2 << 20;
+/// What a script needs at most to make a thread and resume it.
+const THREAD_CALLS: usize = 8;
+const THREAD_BYTES: usize = PROCESSORS_BYTES_MAX + 64;
+const _: () = assert!(ARRIVAL_STACKS_MAX * THREAD_BYTES as u64 <= SCRIPT_DATA_BYTES);
+
+/// A process that is complete here and does not run. Dropping it ends the host process; it never was
+/// here.
+pub(crate) struct Arrival {
+    node: Arc<Node>,
+    shell: Shell,
+    pid: Pid,
+    members: Vec<Member>,
+    exe_path: Vec<u8>,
+    exe: Option<Arc<OwnedFd>>,
+    wish: PlaceWish,
+    settled: Settled,
+    ipc: IpcUse,
+    placed: Arc<str>,
+    table: RemoteTable,
+    relays: Vec<PendingRelay>,
+    bytes: u64,
+    /// Pages that follow.
+    paging: Unreleased,
+    locks: Option<Box<dyn LocksComing>>,
+    room: Room,
+    /// What it shares, and has mapped.
+    objects: Arc<Made>,
+    image: Arc<ResidentImage>,
+    is_bound: bool,
+}
+
+impl Arrival {
+    /// Makes everything ready; `laid`: what is already. Waits at most [`PREPARE_WAIT_MAX`], if the source has not given up before; the pages that must be here before it
+    /// runs are.
+    ///
+    /// # Errors
+    /// Why it cannot live here; nothing has changed then.
+    pub(crate) async fn prepare(
+        node: &Arc<Node>,
+        from: NodeId,
+        pages: PagesHeader,
+        record: &ProcessRecord,
+        image: ResidentImage,
+        objects: Arc<Made>,
+        laid: Option<Laid>,
+    ) -> Result<Arrival, Refusal> {
+        let making = Maker::new(node, record, image, objects, None)?;
+        let pages = open_pages(node, from, pages);
+        let made = tokio::time::timeout(PREPARE_WAIT_MAX, making.make(from, pages, laid));
+        made.await.unwrap_or(Err(Refusal::TooSlow))
+    }
+
+    /// The same for a process of an image. Waits at most [`RESTORE_WAIT`].
+    ///
+    /// # Errors
+    /// As [`Arrival::prepare`]; [`Refusal::FileDiffers`].
+    pub(crate) async fn restore(
+        node: &Arc<Node>,
+        record: &ProcessRecord,
+        mut image: ResidentImage,
+        objects: Arc<Made>,
+        given: Given,
+        pages: Incoming,
+    ) -> Result<Arrival, Refusal> {
+        image.late.clear();
+        // Numbers of what may be anybody's.
+        image.undrained.clear();
+        image.segments.clear();
+        // It would be opened with this daemon's rights, and an image gives none.
+        image.program = None;
+        let making = Maker::new(node, record, image, objects, Some(Arc::new(given)))?;
+        let pages = std::future::ready(Ok(pages));
+        let made = tokio::time::timeout(RESTORE_WAIT, making.make(node.id, pages, None));
+        made.await.unwrap_or(Err(Refusal::TooSlow))
+    }
+
+    /// The files of the tree that it shares for writing.
+    pub(crate) fn shared_files(&self) -> Vec<SharedName> {
+        let shared = |mapping: &Mapping| match &mapping.backing {
+            Backing::Shared { file, .. } if mapping.protection & smaps::WRITE != 0 => file.inode,
+            _ => None,
+        };
+        self.image
+            .mappings
+            .iter()
+            .filter_map(shared)
+            .map(|ino| SharedName::Mapped(Ino(ino)))
+            .collect()
+    }
+
+    pub(crate) fn host_pid(&self) -> u32 {
+        self.shell.hall.host_pid
+    }
+
+    pub(crate) fn image(&self) -> &ResidentImage {
+        &self.image
+    }
+
+    /// Bytes of pages that have come.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Whether its host process has ended, or lacks pages that will not come: then it cannot live here. Once it is bound, the
+    /// latter kills it.
+    pub(crate) fn has_ended(&self) -> bool {
+        self.shell.hall.has_ended() || self.paging.is_lost()
+    }
+
+    /// Gives the process and its threads their host numbers in the table, which must have adopted the
+    /// record just before, and makes it a process of this node. On an error drop the arrival.
+    pub(crate) fn bind(&mut self, state: &mut State, now: Duration) -> Result<(), Errno> {
+        let errno = crate::call::errno_of;
+        if self.shell.hall.has_ended() {
+            return Err(Errno::SRCH);
+        }
+        state.table.bind_host(now, self.pid, self.shell.hall.host_pid).map_err(errno)?;
+        for member in self.members.iter().skip(1) {
+            state.table.thread_bound(now, member.tid, member.host_tid).map_err(errno)?;
+        }
+        let remote = std::mem::take(&mut self.table);
+        for object in remote.objects() {
+            *state.arrivals.entry(object).or_default() += 1;
+        }
+        let local = Local {
+            slot: self.shell.hall.slot,
+            slot_is_lent: false,
+            ipc: std::mem::take(&mut self.ipc),
+            mapping: Vec::new(),
+            inherited: Vec::new(),
+            is_executing_away: false,
+            was_taken_from: false,
+            got_privileges: false,
+            errands: Default::default(),
+            forked_by: None,
+            fork_word: None,
+            ticket: None,
+            exe_path: self.exe_path.as_slice().into(),
+            wish: self.wish,
+            is_young: false,
+            settled: self.settled,
+            placed: self.placed.clone(),
+            leaves_for: None,
+            exec_decision: None,
+            remote,
+            paging: self.paging.get(),
+            working_set: WorkingSet::default(),
+            lacks_first_thread: false,
+            exe: self.exe.take(),
+            is_ending: false,
+            dismissal: Dismissal::default(),
+        };
+        state.locals.insert(self.pid, local);
+        state.newcomers.add(self.pid);
+        self.shell.hall.own(false);
+        self.is_bound = true;
+        Ok(())
+    }
+
+    /// Lets it run: from now on it is here.
+    pub(crate) fn release(self) -> Arriving {
+        let Arrival { node, shell, pid, relays, paging, locks, room, objects, image, .. } = self;
+        if let Some(locks) = locks {
+            locks.stay();
+        }
+        let hall = shell.hall.clone();
+        shell.settle();
+        node.refresh_slot(pid);
+        node.let_run(pid, hall.clone());
+        for relay in relays {
+            node.start_relay(pid, relay);
+        }
+        if objects.count() > 0 {
+            node.runtime.spawn_blocking(move || objects.show(hall.host_pid, &image.mappings));
+        }
+        Arriving { paging: paging.release(), _room: room }
+    }
+}
+
+/// A process that runs while pages of it are on their way.
+pub(crate) struct Arriving {
+    paging: Option<Paging>,
+    _room: Room,
+}
+
+impl Arriving {
+    /// Waits for the last page; bytes that came since [`Arrival::release`].
+    ///
+    /// # Errors
+    /// [`Refusal::LostPages`]: they will not come. The process was killed.
+    pub(crate) async fn complete(self) -> Result<u64, Refusal> {
+        let Some(paging) = self.paging else { return Ok(0) };
+        match paging.ended().await {
+            PagingEnd::Complete => {
+                let figures = paging.figures();
+                tracing::info!(?figures, "the last page has arrived");
+                Ok(figures.bytes)
+            }
+            PagingEnd::Lost(_) => Err(Refusal::LostPages),
+        }
+    }
+}
+
+fn not_staged(error: StageError) -> Refusal {
+    match error {
+        StageError::Mesh(_) => Refusal::NodeNotLive,
+        StageError::SourceLeft => Refusal::Ended,
+        StageError::Protocol => Refusal::Protocol,
+        StageError::Host(errno) => host(errno, "writing pages"),
+    }
+}
+
+/// An arrival in the making.
+struct Maker {
+    node: Arc<Node>,
+    image: Arc<ResidentImage>,
+    particulars: Particulars,
+    /// The words of remote descriptors that the particulars have no room for, if there are any.
+    high_fds: Vec<u64>,
+    /// Memory that it shares.
+    objects: Arc<Made>,
+    /// What an image does not hold.
+    given: Option<Arc<Given>>,
+}
+
+/// A thread that has given rights up must not get them back, nor lose any.
+fn compare_capabilities(host_tid: u32, wanted: &Rights) -> Result<(), Refusal> {
+    let (ours, wanted) = (Facts::of(host_tid)?.capabilities, wanted.capabilities);
+    if ours == wanted {
+        return Ok(());
+    }
+    tracing::debug!(?ours, ?wanted, "capabilities differ");
+    Err(Refusal::KernelState { what: "capabilities of its own".into() })
+}
+
+async fn open_pages(node: &Node, from: NodeId, pages: PagesHeader) -> Result<Incoming, Refusal> {
+    let mesh = node.mesh.as_ref().ok_or(Refusal::NodeNotLive)?;
+    Incoming::open(mesh, from, pages).await.map_err(not_staged)
+}
+
+impl Maker {
+    fn new(
+        node: &Arc<Node>,
+        record: &ProcessRecord,
+        image: ResidentImage,
+        objects: Arc<Made>,
+        given: Option<Arc<Given>>,
+    ) -> Result<Maker, Refusal> {
+        restore::check(&image, record, objects.count())?;
+        if image.shim != node.shim_fingerprint() {
+            return Err(Refusal::BuildDiffers);
+        }
+        if let Some(what) = node.processor.lacks(&image.processor) {
+            return Err(Refusal::ProcessorDiffers { what });
+        }
+        let (node, image) = (node.clone(), Arc::new(image));
+        Ok(Maker {
+            node,
+            image,
+            particulars: Particulars::default(),
+            high_fds: Vec::new(),
+            objects,
+            given,
+        })
+    }
+
+    async fn make(
+        mut self,
+        from: NodeId,
+        pages: impl Future<Output = Result<Incoming, Refusal>>,
+        laid: Option<Laid>,
+    ) -> Result<Arrival, Refusal> {
+        let (image, node) = (self.image.clone(), self.node.clone());
+        let started = Instant::now();
+        // The objects are the first one's.
+        let copied = if image.common.objects.is_empty() { 0 } else { self.objects.copied_bytes() };
+        let filled = laid.as_ref().filter(|laid| laid.is_filled);
+        let filled = filled.and_then(|laid| held_by(laid.shell.hall.host_pid)).unwrap_or(0);
+        let room = node.hold_room(image.held_bytes.saturating_sub(copied + filled))?;
+        let has_huge_pages = laid.as_ref().is_none_or(|laid| laid.is_filled);
+        let shell = async {
+            match laid {
+                Some(Laid { shell, mappings, bytes, .. }) => Ok((shell, Some(mappings), bytes)),
+                None => Ok((node.take_shell().await?, None, 0)),
+            }
+        };
+        let (shell, pages) = tokio::join!(shell, pages);
+        let ((mut shell, laid, bytes_ahead), mut pages) = (shell?, pages?);
+        let hall = shell.hall.clone();
+        if let Some(given) = &self.given {
+            given.shells.note(hall.clone());
+        }
+        let spawned = Instant::now();
+        self.limit_to_asker(&hall).await?;
+        // With the numbers of its files, if it comes from a file.
+        let image = self.image.clone();
+        let exe = program::open(&node, hall.host_pid, image.program.clone());
+        // While the process maps its memory, this thread makes its descriptors and takes what comes.
+        let mapping = async {
+            tokio::join!(self.map_memory(&shell, laid, has_huge_pages), self.rebuild(hall.host_pid))
+        };
+        let (is_mapped, rebuilt) = pages.take_ahead(mapping).await.map_err(not_staged)?;
+        is_mapped?;
+        let mut bound = restore::Batch::default();
+        policies::set(&mut bound, &image.policies);
+        // Before the pages come.
+        self.run_batch(&hall, bound).await?;
+        let fault = if image.late.is_empty() { None } else { Some(shell.userfault()?) };
+        let mapped = Instant::now();
+        let filling = {
+            let (node, image, host_pid) = (node.clone(), image.clone(), hall.host_pid);
+            let objects = self.objects.clone();
+            node.runtime.clone().spawn_blocking(move || {
+                let mut sink = Sink::new(host_pid, &image.mappings, &objects);
+                let staged =
+                    node.runtime.block_on(pages.stage(|at, content| sink.put(at, content)));
+                staged.map(|bytes| (bytes, pages)).map_err(not_staged)
+            })
+        };
+        let (Rebuilt { descriptors, numbers, opens, table, relays, late }, written) = rebuilt?;
+        let remote = table.descriptors();
+        (self.particulars.remote_fds, self.high_fds) =
+            (bits(&remote), high_bits(&remote).map_or(Vec::new(), Vec::from));
+        self.particulars.flags = if table.has_connections() { HAS_CONNECTIONS } else { 0 };
+        hall.offer_descriptors(descriptors.into_iter().zip(numbers).collect());
+        hall.lend_descriptors(written.as_ref().map(Written::lend).unwrap_or_default());
+        let own = shell.capabilities;
+        let (mut batch, mut opened) = restore::descriptors(&opens);
+        restore::layout_of(&mut batch, &image.memory);
+        restore::late_descriptors(&mut batch, hall.host_pid, &late);
+        let mut locks = None;
+        if !image.locks.is_empty() {
+            let outcomes = self.run_batch(&hall, std::mem::take(&mut batch)).await?;
+            restore::check_opened(&std::mem::take(&mut opened), &outcomes)?;
+            locks = self.take_locks(&hall).await?;
+        }
+        restore::surroundings(&mut batch, &image);
+        // Threads begin with the rights of the first one, which therefore keeps the shell's for now if theirs differ.
+        let are_alike = image.all_rights().count() == 1;
+        if are_alike {
+            restore::rights(&mut batch, &image.identity.rights, own);
+            sigio::set(&mut batch, node.id, hall.host_pid, &image);
+        }
+        let clock = clocks::read(batch.room(1, 16));
+        let outcomes = self.run_batch(&hall, batch).await?;
+        if let Some(written) = written {
+            written.close().await;
+        }
+        restore::check_opened(&opened, &outcomes)?;
+        restore::check_directories(&node, hall.host_pid, &image)?;
+        if are_alike {
+            compare_capabilities(hall.host_pid, &image.identity.rights)?;
+        }
+        restore::files_about(hall.host_pid, &image.identity);
+        self.await_clock(outcomes.last().map_or(0, |last| clocks::nanos(last.words(clock))))
+            .await?;
+        let identified = Instant::now();
+        let (bytes, pages) = filling.await.unwrap_or(Err(Refusal::Ended))?;
+        let filled = Instant::now();
+        let pid = image.threads.first().map_or(Pid::INIT, |first| first.tid);
+        let paging = match fault {
+            Some(fault) => postcopy::page_in(&node, pid, pages, fault, &image.late)?,
+            None => {
+                pages.finish();
+                Unreleased::default()
+            }
+        };
+        let mut closing = Batch::default();
+        if are_alike {
+            restore::open_up(&mut closing, &image);
+        }
+        restore::late_descriptors(&mut closing, hall.host_pid, &Late::after(&late, hall.host_pid));
+        protections::set(&mut closing, &image);
+        let members = self.resume_threads(&hall, closing, (!are_alike).then_some(own)).await?;
+        self.give_pending(&hall, &members).await?;
+        tracing::debug!(
+            pid = %members[0].tid, %from, bytes, shell = ?(spawned - started),
+            map = ?(mapped - spawned), identity = ?(identified - mapped),
+            pages = ?(filled - mapped), threads = ?filled.elapsed(), "a process is prepared"
+        );
+        let exe = match exe.await {
+            None if from != node.id => node.copy_program(from, pid, false).await,
+            exe => exe,
+        };
+        let exe_path = image.exe_path.clone();
+        let wish = PlaceWish::of_flags(image.place).unwrap_or_default();
+        Ok(Arrival {
+            node,
+            shell,
+            pid,
+            members,
+            exe_path,
+            exe,
+            wish,
+            settled: Settled::arrived(image.moves, image.is_pinned),
+            ipc: IpcUse::of_segments(&image.segments),
+            placed: image.reason.as_str().into(),
+            table,
+            relays,
+            bytes: bytes_ahead + bytes,
+            paging,
+            locks,
+            room,
+            objects: self.objects,
+            image,
+            is_bound: false,
+        })
+    }
+
+    /// What an image names is looked at first, and opened with the rights of who restores it.
+    async fn limit_to_asker(&mut self, hall: &Hall) -> Result<(), Refusal> {
+        let Some(given) = self.given.clone() else { return Ok(()) };
+        let asker = given.asker.clone();
+        let whole = Facts::of(hall.host_pid)?.capabilities[3];
+        rights::check_bounding(&asker, &self.image, whole)?;
+        let (image, host_pid) = (ResidentImage::clone(&self.image), hall.host_pid);
+        let looked = self
+            .node
+            .runtime
+            .spawn_blocking(move || dump::check_files(host_pid, &given.description.files, image));
+        self.image = Arc::new(looked.await.unwrap_or(Err(Refusal::Ended))?);
+        match asker.is_root() {
+            true => Ok(()),
+            false => self.run(hall, FIRST, &restore::access_of(&asker)).await.map(drop),
+        }
+    }
+
+    async fn run(
+        &self,
+        hall: &Hall,
+        owner: u32,
+        script: &Script,
+    ) -> Result<Option<Outcome>, Refusal> {
+        if script.is_empty() {
+            return Ok(None);
+        }
+        self.node.run_script(hall, owner, script, &self.particulars).await.map(Some)
+    }
+
+    async fn run_batch(&self, hall: &Hall, batch: Batch) -> Result<Vec<Outcome>, Refusal> {
+        let mut outcomes = Vec::new();
+        for script in &batch.0 {
+            outcomes.extend(self.run(hall, FIRST, script).await?);
+        }
+        Ok(outcomes)
+    }
+
+    /// Has the shell map what the image has; `laid`: what it has mapped already.
+    async fn map_memory(
+        &self,
+        shell: &Shell,
+        laid: Option<Vec<Mapping>>,
+        has_huge_pages: bool,
+    ) -> Result<(), Refusal> {
+        if self.node.kernel_fingerprint() != self.image.kernel.fingerprint {
+            return Err(Refusal::KernelDiffers);
+        }
+        let image = &self.image;
+        let mut batch = Batch::default();
+        let there = laid.as_deref().unwrap_or_default();
+        let kept = kept(there, &image.mappings);
+        let new = not_kept(&image.mappings, &kept);
+        let new: Vec<&Mapping> = new.iter().collect();
+        let Shell { hall, areas, .. } = shell;
+        if laid.is_none() {
+            restore::clear(&mut batch, &image.kernel, areas)?;
+        }
+        restore::unmap(&mut batch, not_kept(there, &kept).iter());
+        let shared = restore::Shared::of(image, |object| self.objects.segment(object));
+        let opened = (1..).zip(&shared.files).map(|(number, &(object, is_writable))| {
+            let opened = self.objects.open(object, is_writable);
+            opened.map(|fd| (fd, vec![number])).map_err(|e| host(e, "opening shared memory"))
+        });
+        hall.offer_descriptors(opened.collect::<Result<_, Refusal>>()?);
+        restore::map(&mut batch, &new, areas, &shared)?;
+        let wants_huge_pages = image.late.is_empty() && image.held_bytes >= HUGE_PAGE_BYTES;
+        if has_huge_pages != wants_huge_pages {
+            restore::huge_pages(batch.room(1, 0), wants_huge_pages);
+        }
+        self.run_batch(hall, batch).await?;
+        mappings::check_mapped(&self.node, hall.host_pid, &new)?;
+        let spread = self.objects.spread_in(&image.mappings);
+        self.node.serve_memory((hall, FIRST), spread).await
+    }
+
+    async fn rebuild(&self, host_pid: u32) -> Result<(Rebuilt, Option<Written>), Refusal> {
+        let node = &self.node;
+        self.objects.files.open_for(node, &self.image.descriptors, host_pid).await?;
+        let id = |id: u32| node.ids_base.checked_add(id).ok_or(Refusal::Protocol);
+        let rights = &self.image.identity.rights;
+        let owner = Owner { uid: id(rights.uids[1])?, gid: id(rights.gids[1])? };
+        let undrained = self.image.undrained.clone();
+        if undrained.len() > UNDRAINED_MAX {
+            return Err(Refusal::Protocol);
+        }
+        let rebuilt = node.rebuild(owner, &self.image.descriptors, Some(&self.objects));
+        let mut rebuilt = rebuilt.map_err(|errno| host(errno, "rebuilding descriptors"))?;
+        rebuilt.table.must_drain(&node.homes, node.id, undrained);
+        if let Some(given) = &self.given {
+            given
+                .add_to(&mut rebuilt)
+                .map_err(|errno| host(errno, "giving it standard streams"))?;
+            // What an image names is opened with the rights of who restores it.
+            return Ok((rebuilt, None));
+        }
+        let written = Written::open(host_pid, &mut rebuilt.opens).await;
+        Ok((rebuilt, written))
+    }
+
+    /// Locks what the process has locked: first in the fabric, then at this node's kernel.
+    async fn take_locks(&self, hall: &Hall) -> Result<Option<Box<dyn LocksComing>>, Refusal> {
+        let locks = &self.image.locks;
+        let Some(first) = locks.first() else { return Ok(None) };
+        let pid = self.image.threads.first().map_or(Pid::INIT, |first| first.tid);
+        let (sender, answer) = oneshot::channel();
+        let asked = LocksAnswer(sender);
+        self.node.extension.handle_locks_coming(pid, hall.host_pid, locks.clone(), asked);
+        let coming = answer.await.unwrap_or(Err(first.fd));
+        let mut coming = coming.map_err(|fd| Refusal::Descriptor {
+            fd,
+            what: Refusal::text("a file that is locked by others there"),
+        })?;
+        self.run_batch(hall, restore::locks(locks)).await?;
+        coming.are_set();
+        Ok(Some(coming))
+    }
+
+    /// No clock of the process may go back.
+    async fn await_clock(&self, now_ns: u64) -> Result<(), Refusal> {
+        // Nothing but time brings a clock forward.
+        let wait = match self.given {
+            None => clocks::wait_until(self.image.monotonic_ns, now_ns)?,
+            Some(_) => clocks::wait_since(self.image.monotonic_ns, now_ns)?,
+        };
+        // Even to wait for nothing takes a millisecond.
+        if !wait.is_zero() {
+            tokio::time::sleep(wait).await;
+        }
+        Ok(())
+    }
+
+    /// Has threads that still have `own`, the capabilities of the shell, take their rights: the first one and these, each with its host
+    /// number.
+    async fn take_rights(
+        &self,
+        hall: &Hall,
+        further: &[(&ThreadImage, u32)],
+        own: u64,
+    ) -> Result<(), Refusal> {
+        let firsts = &self.image.identity.rights;
+        let further = further.iter().map(|&(thread, host_tid)| {
+            (thread.tid.get(), host_tid, thread.rights.as_ref().unwrap_or(firsts))
+        });
+        let all: Vec<_> = further.chain([(FIRST, hall.host_pid, firsts)]).collect();
+        for (owner, host_tid, rights) in all {
+            let mut batch = Batch::default();
+            restore::rights(&mut batch, rights, own);
+            for script in &batch.0 {
+                self.run(hall, owner, script).await?;
+            }
+            compare_capabilities(host_tid, rights)?;
+        }
+        let mut batch = Batch::default();
+        sigio::set(&mut batch, self.node.id, hall.host_pid, &self.image);
+        restore::open_up(&mut batch, &self.image);
+        self.run_batch(hall, batch).await.map(drop)
+    }
+
+    /// Makes the further threads and lets all resume, the first one last: it makes the others. `own`: the capabilities of the shell, if
+    /// the first one has them still. No thread has them when any resumes: that goes by the process's memory, and could write scripts.
+    /// `batch`: what the first one does before anything else.
+    async fn resume_threads(
+        &self,
+        hall: &Hall,
+        mut batch: Batch,
+        mut own: Option<u64>,
+    ) -> Result<Vec<Member>, Refusal> {
+        let threads = &self.image.threads;
+        let Some((first, further)) = threads.split_first() else { return Err(Refusal::Protocol) };
+        let mut members = vec![Member { tid: first.tid, host_tid: hall.host_pid }];
+        let at_once = usize::try_from(ARRIVAL_STACKS_MAX - 1).unwrap_or(1);
+        let mut further: Vec<&ThreadImage> = further.iter().collect();
+        further.sort_by_key(|thread| thread.rights.is_none());
+        if further.get(at_once).is_some_and(|thread| thread.rights.is_some()) {
+            let what = format!("more than {at_once} threads have other rights than the first");
+            return Err(Refusal::TooLarge { what });
+        }
+        for group in further.chunks(at_once) {
+            hall.expect_parked(members.len() + group.len());
+            let making = self.clone_threads(hall, std::mem::take(&mut batch), group, own.is_none());
+            let made: Vec<_> = group.iter().copied().zip(making.await?).collect();
+            if let Some(own) = own.take() {
+                self.take_rights(hall, &made, own).await?;
+                for (thread, _) in &made {
+                    let mut script = Script::new();
+                    self.resume_further(&mut script, thread);
+                    self.run(hall, thread.tid.get(), &script).await?;
+                }
+            }
+            members.extend(made.into_iter().map(|(it, host_tid)| Member { tid: it.tid, host_tid }));
+        }
+        restore::thread(batch.room(THREAD_CALLS, THREAD_BYTES), &self.image, first);
+        let host_tid =
+            |tid| members.iter().find(|member| member.tid == tid).map(|member| member.host_tid);
+        self.create_timers(hall, host_tid).await?;
+        // What waits may be more than the limits allow.
+        if self.pending().is_empty() {
+            restore::limits(&mut batch, &self.image);
+        }
+        let script = batch.room(1, 8 * self.high_fds.len());
+        let high = if self.high_fds.is_empty() { 0 } else { script.put_words(&self.high_fds) };
+        script.must("resuming", SCRIPT_RESUME, [first.record, RESUME_PROCESS, high, 0, 0, 0]);
+        self.run_batch(hall, batch).await?;
+        Ok(members)
+    }
+
+    /// Makes the timers of timer_create(2), which name the threads.
+    async fn create_timers(
+        &self,
+        hall: &Hall,
+        host_tid: impl Fn(Pid) -> Option<u32>,
+    ) -> Result<(), Refusal> {
+        let timers = &self.image.timers.posix;
+        if timers.is_empty() {
+            return Ok(());
+        }
+        let mut script = Script::new();
+        let asked = timers::ask_for_ids(&mut script);
+        let answer = self.run(hall, FIRST, &script).await?;
+        let is_told = answer.is_some_and(|outcome| outcome.value(asked).is_ok());
+        let ids = if is_told { timers::Ids::Told } else { timers::Ids::Counted };
+        let (batch, created) = timers::create_posix(timers, ids, host_tid)?;
+        let outcomes = self.run_batch(hall, batch).await?;
+        created.iter().try_for_each(|created| created.check(&outcomes))
+    }
+
+    /// Gives the threads, which have resumed, what waited for them. Not before: the signal actions of
+    /// the process, which drop what they ignore, are made when the first one resumes.
+    async fn give_pending(&self, hall: &Hall, members: &[Member]) -> Result<(), Refusal> {
+        let mut pending = self.pending();
+        pending.signals.extend(sigio::missed(&self.node.mirrors, hall.host_pid, &self.image));
+        if pending.is_empty() {
+            return Ok(());
+        }
+        let limits = |batch: &mut Batch| restore::limits(batch, &self.image);
+        pending.give_back(&self.node, hall, members, limits).await
+    }
+
+    fn pending(&self) -> Pending {
+        let image = &self.image;
+        let of_threads = image.threads.iter().map(|thread| (thread.tid, thread.signals.clone()));
+        Pending::of_image(&image.timers, &image.signals, of_threads)
+    }
+
+    fn resume_further(&self, script: &mut Script, thread: &ThreadImage) {
+        restore::thread(script, &self.image, thread);
+        script.must("resuming a thread", SCRIPT_RESUME, [thread.record, 0, 0, 0, 0, 0]);
+    }
+
+    /// Makes threads, which may `resume` at once, side by side; returns their host numbers.
+    async fn clone_threads(
+        &self,
+        hall: &Hall,
+        mut batch: Batch,
+        threads: &[&ThreadImage],
+        resume: bool,
+    ) -> Result<Vec<u32>, Refusal> {
+        let script = batch.room(threads.len() * THREAD_CALLS, threads.len() * THREAD_BYTES);
+        let spawn = |(number, thread): (u64, &&ThreadImage)| {
+            let top = ARRIVAL_STACKS + number * ARRIVAL_STACK_BYTES;
+            script.spawn(thread.tid.get(), top, |own| {
+                if resume {
+                    self.resume_further(own, thread);
+                }
+            })
+        };
+        let calls: Vec<usize> = (2..).zip(threads).map(spawn).collect();
+        let script = batch.0.pop().ok_or(Refusal::Protocol)?;
+        self.run_batch(hall, batch).await?;
+        let outcome = self.node.run_script(hall, FIRST, &script, &self.particulars).await?;
+        let made = calls.iter().map(|&call| {
+            outcome
+                .value(call)
+                .ok()
+                .and_then(|tid| u32::try_from(tid).ok())
+                .ok_or(Refusal::Protocol)
+        });
+        let made: Vec<u32> = made.collect::<Result<_, _>>()?;
+        loop {
+            let parked = hall.parked();
+            let is_there = |(tid, thread): (&u32, &&ThreadImage)| {
+                parked.get(tid).is_some_and(|parked: &Parked| parked.tid == thread.tid.get())
+            };
+            if made.iter().zip(threads).all(is_there) {
+                // Only now it shows whether their own calls have failed.
+                return collect(hall, &script).map(|_| made);
+            }
+            if hall.has_ended() {
+                return Err(Refusal::Ended);
+            }
+            hall.changed.notified().await;
+        }
+    }
+}
