@@ -73,7 +73,7 @@ fn run(root: &Path, verb: &Verb) -> io::Result<Vec<u8>> {
         Verb::Replace(path, byte) => fs::write(at(path), [*byte; 10]),
         Verb::Rename(from, to) => match fs::rename(at(from), at(to)) {
             // A kernel that knows a directory by an earlier name has to look first: guests' calls do
-            // (`guest/shim/src/calls/rename.rs`).
+            // (`guest/shim/src/calls/fs/rename.rs`).
             Err(error) if error.raw_os_error() == Some(ESTALE) => {
                 let _ = [from, to].map(|path| fs::symlink_metadata(at(path)));
                 fs::rename(at(from), at(to))

@@ -8,7 +8,8 @@
 //! arrival stack and the arena, because the daemon overwrites the rest. It has no [`Thread`].
 
 use crate::arch::switch::{self, Clone};
-use crate::calls::{aio, lease, memory};
+use crate::calls::locks::lease;
+use crate::calls::mm::{aio, memory};
 use crate::doorbell::{ring_raw, slot_at};
 use crate::park;
 use crate::process::{Process, set_has_connections};

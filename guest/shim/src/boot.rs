@@ -12,6 +12,7 @@
 
 use crate::arch::frame::{self, Context, Frame, Registers};
 use crate::arch::switch;
+use crate::calls::pseudo::{dev_shm, proc_exe};
 use crate::process::{
     EXE_PATH, EXEC_FN, PROCESS, PathRoom, SHIM_PATH, set_has_connections, set_has_daemon,
     set_has_process_files,
@@ -188,23 +189,23 @@ fn start_with_daemon(thread: &Thread, info: &'static StartInfo) -> i32 {
     PROCESS.pid.store(info.pid, Ordering::Relaxed);
     PROCESS.slot.store(info.slot, Ordering::Relaxed);
     PROCESS.remote.set(&info.remote_fds, (info.flags & START_HIGH_FDS != 0).then_some(&HIGH));
-    calls::signalfd::inherit(thread, info.signalfds);
+    calls::task::signalfd::inherit(thread, info.signalfds);
     rewrite::note_hint(info.linker);
     thread.tid.set(info.pid);
-    calls::cpu_time::inherit(thread, info);
+    calls::time::cpu_time::inherit(thread, info);
     let path = CStr::from_bytes_until_nul(&info.paths).unwrap_or_default();
     let behind = info.paths.get(path.count_bytes() + 1..).unwrap_or_default();
     EXE_PATH.set(path);
     EXEC_FN.set(CStr::from_bytes_until_nul(behind).unwrap_or_default());
     map_arena(info);
-    crate::calls::memory_names::note_directory();
-    crate::calls::program::note(info.exe_fd);
+    dev_shm::note_directory();
+    proc_exe::note(info.exe_fd);
     if asks_other_nodes(info) {
         widen();
     } else {
         filter::find_wide();
     }
-    calls::spread::note_all(&PROCESS);
+    calls::mm::spread::note_all(&PROCESS);
     give_back();
     info.exe_fd
 }
@@ -219,7 +220,7 @@ fn execute(info: &StartInfo, mask: SigSet, initial: &InitialStack) -> ! {
     give_back();
     host::close(info.arena_fd);
     let (argv, envp) = (initial.argument_list(0), initial.environment_list());
-    let result = calls::exec::execute_shim(mask, info.exe_fd, argv, envp);
+    let result = calls::task::exec::execute_shim(mask, info.exe_fd, argv, envp);
     report::fatal("cannot execute the shim", "errno", result.unsigned_abs())
 }
 
@@ -283,7 +284,7 @@ fn start_solo(thread: &Thread, mask: SigSet, initial: &mut InitialStack) -> i32 
             host::exit_group(STATUS_NOT_FOUND);
         };
         let (argv, envp) = (initial.argument_list(1), initial.environment_list());
-        let error = calls::exec::start_solo(thread, mask, path, argv, envp);
+        let error = calls::task::exec::start_solo(thread, mask, path, argv, envp);
         report::line("cannot execute the program", "errno", u64::from(error.get()));
         host::exit_group(STATUS_NOT_FOUND);
     }

@@ -15,13 +15,13 @@ use crate::arch::fast::{
 };
 use crate::arch::frame::{Context, SigInfo};
 use crate::arch::gadget::{self, NOT_BEGUN};
-use crate::calls::{self, Answer, passed};
+use crate::calls::time::passed;
+use crate::calls::{self, Answer};
 use crate::doorbell::slot;
-use crate::host;
-use crate::park;
 use crate::process::has_daemon;
 use crate::signal::{action, deliver, mask};
 use crate::thread::Thread;
+use crate::{host, park};
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use dunix_guest_abi::arena::SLOT_TRACED;
 use dunix_shim_core::rewrite::TRAP_FROM_TAIL;

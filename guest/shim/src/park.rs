@@ -6,8 +6,10 @@
 //! ```
 
 use crate::arch::switch;
-use crate::calls::policy::{self, Policy};
-use crate::calls::{aio, cpu_time, exec, keys, memory, spread};
+use crate::calls::mm::mempolicy::{self, Policy};
+use crate::calls::mm::{aio, memory, pkeys, spread};
+use crate::calls::task::exec;
+use crate::calls::time::cpu_time;
 use crate::doorbell::{ring_raw, slot};
 use crate::host;
 use crate::process::has_daemon;
@@ -178,7 +180,7 @@ fn describe(thread: &Thread) -> *mut ParkRecord {
             | if memory::is_guarded() { PARK_GUARDED } else { 0 }
             | if crate::calls::has_tiles() { PARK_TILES } else { 0 }
             | if aio::has_contexts() { PARK_AIO } else { 0 }
-            | if policy::is_bound() { PARK_BOUND } else { 0 },
+            | if mempolicy::is_bound() { PARK_BOUND } else { 0 },
         stack_pointer: 0,
         fs_base,
         clear_tid: thread.clear_tid.get(),
@@ -191,7 +193,7 @@ fn describe(thread: &Thread) -> *mut ParkRecord {
         altstack_flags: altstack.flags,
         securebits: exec::securebits(),
         settings: settings::ask(host::setting),
-        keys: keys::allocated(),
+        keys: pkeys::allocated(),
         future_locks: memory::future_locks(),
     };
     let at = thread.park_record.get();

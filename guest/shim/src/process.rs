@@ -5,10 +5,10 @@
 //! child was made so (`CLONE_SIGHAND`).
 
 use crate::arch::fast;
-use crate::calls::cpu_time::Spent;
-use crate::calls::first_thread::Others;
-use crate::calls::flock::Grants;
-use crate::calls::rewound::Texts;
+use crate::calls::locks::flock::Grants;
+use crate::calls::pseudo::rewound::Texts;
+use crate::calls::task::first_thread::Others;
+use crate::calls::time::cpu_time::Spent;
 use crate::children::Children;
 use crate::host;
 use crate::remote_fds::{High, RemoteFds};
@@ -155,7 +155,7 @@ pub(crate) struct Process {
     pub(crate) texts: Texts,
     /// Descriptors of signalfd(2): what is read there names the fabric's codes.
     pub(crate) signalfds: SignalFds,
-    /// Files of memory of which other nodes may have pages ([`crate::calls::spread`]).
+    /// Files of memory of which other nodes may have pages ([`crate::calls::mm::spread`]).
     pub(crate) spread: Descriptors<true>,
     /// Descriptors that are no files: an epoll set may have them.
     pub(crate) watchable: Descriptors,

@@ -13,12 +13,11 @@
 //! another way, as here instead of at its home. No loop here has a limit of its own: each turn takes one signal of the daemon's.
 
 use crate::arch::gadget::{self, ANEW, NOT_BEGUN, Request};
-use crate::calls::aimed;
-use crate::calls::copy;
-use crate::calls::limit::{self, Limit};
-use crate::calls::poll;
-use crate::calls::remote::{self, Attempt};
-use crate::calls::socket;
+use crate::calls::io::remote::{self, Attempt};
+use crate::calls::io::{append, copy};
+use crate::calls::net::socket;
+use crate::calls::time::poll;
+use crate::calls::time::timeouts::{self, Limit};
 use crate::host;
 use crate::park;
 use crate::process::has_daemon;
@@ -121,7 +120,7 @@ unsafe fn keep_from(
     mut earlier: Earlier,
     mut may_have_moved: bool,
 ) -> End {
-    let start = limit::option_of(request.nr).map(|_| host::now());
+    let start = timeouts::option_of(request.nr).map(|_| host::now());
     loop {
         if may_have_moved && poll::is_one(request.nr) {
             // SAFETY: forwarded from the caller.
@@ -141,9 +140,9 @@ unsafe fn keep_from(
         }
         may_have_moved = true;
         // The kernel would count the object's own limit anew at each turn.
-        if let (Some(start), Limit::Some(span)) = (start, limit::of(thread, &request)) {
+        if let (Some(start), Limit::Some(span)) = (start, timeouts::of(thread, &request)) {
             // SAFETY: forwarded from the caller.
-            return unsafe { limit::issue(thread, request, start.plus(span), earlier) };
+            return unsafe { timeouts::issue(thread, request, start.plus(span), earlier) };
         }
     }
 }
@@ -229,7 +228,7 @@ pub(crate) unsafe fn turn(
         _ => unsafe { gadget::once(request) },
     };
     if thread.poked.get() || thread.first_noted().is_some() {
-        aimed::follow_append(request.nr, request.args, result);
+        append::follow_append(request.nr, request.args, result);
     }
     // Before a move: what came here only stands for descriptors of other nodes.
     socket::received_here(thread, request, result);

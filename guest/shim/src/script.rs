@@ -4,7 +4,7 @@
 //! stack only, because at an arrival the daemon overwrites the shim's data meanwhile.
 
 use crate::arch::syscall;
-use crate::calls::aio;
+use crate::calls::mm::aio;
 use crate::{arrive, host, interval, park};
 use core::ops::Range;
 use core::sync::atomic::{AtomicU32, Ordering};

@@ -1,12 +1,13 @@
 //! Which descriptors of a process are those of signalfd(2).
 
 use crate::arch::fast;
+use crate::calls::io::descriptor;
 use crate::process::Descriptors;
 use core::sync::atomic::{AtomicI32, Ordering::Relaxed};
 use dunix_guest_abi::doorbell::SIGNALFDS_MAX;
 
 /// The first number that [`Descriptors`] lack.
-const HIGH: i32 = crate::calls::descriptor::TRACKED.cast_signed();
+const HIGH: i32 = descriptor::TRACKED.cast_signed();
 
 pub(crate) struct SignalFds {
     low: Descriptors<true>,

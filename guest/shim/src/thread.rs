@@ -9,7 +9,7 @@
 use crate::arch::fast;
 use crate::arch::frame::{AltStack, Resumable, SigInfo};
 use crate::arch::gadget::PASS_RETURN_OFFSET;
-use crate::calls::cpu_time::Spent;
+use crate::calls::time::cpu_time::Spent;
 use crate::doorbell::slot;
 use crate::host;
 use crate::process::{Process, has_daemon};
@@ -56,7 +56,7 @@ pub(crate) struct Thread {
     /// When the stub was entered, on the monotonic clock; zero if the call keeps no time.
     pub(crate) pass_start: Cell<Time>,
     /// The time stamp instead, for a call that came by the fast path: `pass_start` says so
-    /// ([`crate::calls::passed`]).
+    /// ([`crate::calls::time::passed`]).
     pub(crate) pass_tsc: Cell<u64>,
     /// The end of a sleep, or of a wait for a futex, that came by the fast path with a span; on the monotonic clock.
     pub(crate) pass_end: Cell<Option<Time>>,

@@ -1,82 +1,25 @@
-//! Trapped system calls: one file per subject, one place that chooses.
+//! Trapped system calls: one folder per subject, one place that chooses.
 //!
 //! What is not named here is passed on: issued unchanged in the guest's own context.
+//!
+//! - [`task`] - processes and threads, from fork to wait
+//! - [`mm`] - mappings, shared memory, futexes
+//! - [`fs`] - calls that take a path
+//! - [`pseudo`] - /proc and /dev
+//! - [`io`] - descriptors, here and at other nodes
+//! - [`locks`] - locks and leases of files
+//! - [`net`] - sockets
+//! - [`time`] - clocks, and waits that a move or signal meets
 
-pub(crate) mod aimed;
-pub(crate) mod aio;
-mod buffers;
-mod by_name;
-mod clone3;
-pub(crate) mod copy;
-pub(crate) mod cpu_time;
-mod cpu_timer;
-mod cut;
-pub(crate) mod descriptor;
-mod device;
-mod entries;
-mod epoll;
-pub(crate) mod exec;
-pub(crate) mod exit;
-mod fifo;
-mod file_limit;
-pub(crate) mod first_thread;
-pub(crate) mod flock;
-mod fork;
-mod getcwd;
-mod group;
-mod ids;
-mod ipc;
-pub(crate) mod keys;
-mod kill;
-mod landlock;
-pub(crate) mod lease;
-pub(crate) mod limit;
-mod links;
-mod lock;
-pub(crate) mod memory;
-pub(crate) mod memory_names;
-mod mount;
-mod nameless;
-pub(crate) mod other;
-pub(crate) mod overrun;
-mod owner;
-pub(crate) mod passed;
-mod path;
-mod pidfd;
-pub(crate) mod policy;
-pub(crate) mod poll;
-mod priority;
-mod proc_far;
-mod proc_text;
-pub(crate) mod program;
-mod prompt;
+mod fs;
+pub(crate) mod io;
+pub(crate) mod locks;
+pub(crate) mod mm;
+pub(crate) mod net;
+pub(crate) mod pseudo;
 pub(crate) mod quick;
-mod recalled;
-mod receive;
-pub(crate) mod remote;
-mod removed;
-mod rename;
-mod renumbered;
-mod rest;
-pub(crate) mod rewound;
-mod robust;
-mod seccomp;
-mod shared_memory;
-pub(crate) mod signalfd;
-pub(crate) mod socket;
-mod splice;
-pub(crate) mod spread;
-mod stale;
-mod status;
-mod sync;
-mod terminal;
-mod terminal_names;
-mod timed;
-mod trace;
-mod unasked;
-mod unix;
-mod wait;
-mod watch;
+pub(crate) mod task;
+pub(crate) mod time;
 
 use crate::arch::frame::Context;
 use crate::arch::gadget;
@@ -90,6 +33,19 @@ use crate::thread::Thread;
 use core::sync::atomic::{AtomicBool, Ordering};
 use dunix_shim_core::signal::SigSet;
 use dunix_shim_core::{Errno, nr};
+use fs::{
+    entries, getcwd, inotify, mount, path, recalled, removed, rename, stale, status, tmpfile,
+    truncate,
+};
+use io::{append, copy, descriptor, epoll, remote, splice, sync, terminal};
+use locks::{flock, lease, record_lock};
+use mm::{aio, ipc, memory, mempolicy, pi_futex, robust, shared_memory};
+use net::{receive, socket, unix};
+use pseudo::{dev_fd, dev_shm, links, rewound};
+use task::{
+    by_pid, clone3, exec, exit, fork, ids, kill, landlock, pidfd, ptrace, seccomp, signalfd, wait,
+};
+use time::{cpu_time, overrun, passed, poll, timed, uninterruptible};
 
 /// How a trapped call ends.
 #[derive(Clone, Copy)]
@@ -125,9 +81,9 @@ pub(crate) fn handle(thread: &Thread, context: &mut Context) {
 fn handle_with(thread: &Thread, context: &mut Context, number: u64, args: [u64; 6]) {
     let (answer, parks) = loop {
         let parks = park::count();
-        let answer = if prompt::is_one(number, args) {
+        let answer = if uninterruptible::is_one(number, args) {
             let dispatch = |context: &mut Context| dispatch(thread, context, number, args);
-            prompt::handle(thread, context, (number, args), dispatch)
+            uninterruptible::handle(thread, context, (number, args), dispatch)
         } else {
             dispatch(thread, context, number, args)
         };
@@ -186,7 +142,7 @@ pub(crate) unsafe fn blocking_here(context: &Context, nr: u64, args: [u64; 6]) -
     let request = gadget::Request { mask: context.mask, nr, args };
     // SAFETY: forwarded from the caller.
     let result = unsafe { restart::here(Thread::current(), &request) };
-    cut::after_call(Thread::current(), &request, result);
+    truncate::after_call(Thread::current(), &request, result);
     Answer::Return(result)
 }
 
@@ -195,7 +151,7 @@ fn dispatch(thread: &Thread, context: &mut Context, number: u64, args: [u64; 6])
         return dispatch_once(thread, context, number, args);
     };
     if number == nr::TRUNCATE {
-        cut::gather(thread, GuestAddr(args[0]));
+        truncate::gather(thread, GuestAddr(args[0]));
     }
     let mut call = || {
         stale::outlast(paths, args, || match dispatch_once(thread, context, number, args) {
@@ -226,16 +182,16 @@ fn dispatch(thread: &Thread, context: &mut Context, number: u64, args: [u64; 6])
 
 fn dispatch_once(thread: &Thread, context: &mut Context, number: u64, args: [u64; 6]) -> Answer {
     if number == nr::LINKAT
-        && let Some(answer) = by_name::go_to_linked(thread, context, args)
+        && let Some(answer) = dev_fd::go_to_linked(thread, context, args)
     {
         return answer;
     }
     if matches!(number, nr::LINK | nr::LINKAT) && has_daemon() {
         recalled::learn_linked(number, args);
     }
-    if has_daemon() && memory_names::may_concern(number, args) {
+    if has_daemon() && dev_shm::may_concern(number, args) {
         let here = |context: &mut Context| dispatch_here(thread, context, number, args);
-        return memory_names::handle(thread, context, (number, args), here);
+        return dev_shm::handle(thread, context, (number, args), here);
     }
     dispatch_here(thread, context, number, args)
 }
@@ -262,7 +218,7 @@ fn dispatch_here(thread: &Thread, context: &mut Context, number: u64, args: [u64
                 .or_else(|| timed::try_handle(thread, context, number, args))
                 .unwrap_or(Answer::PassOn)
         }
-        nr::FUTEX if has_daemon() => priority::try_handle(thread, context, args)
+        nr::FUTEX if has_daemon() => pi_futex::try_handle(thread, context, args)
             .or_else(|| memory::try_wake_op(args))
             .or_else(|| timed::try_handle(thread, context, number, args))
             .unwrap_or(Answer::PassOn),
@@ -287,13 +243,13 @@ fn dispatch_here(thread: &Thread, context: &mut Context, number: u64, args: [u64
         nr::EXIT_GROUP => exit::exit_group(thread, args[0]),
         nr::GETPID => Answer::Return(i64::from(thread.process().pid())),
         nr::GETTID => Answer::Return(i64::from(thread.tid.get())),
-        nr::PTRACE => trace::ptrace(thread, context, args),
+        nr::PTRACE => ptrace::ptrace(thread, context, args),
         // Every child and every program makes it, and would fault in the text that the last arm goes through.
         nr::SET_ROBUST_LIST if has_daemon() => robust::set_robust_list(thread, args).into(),
         nr::RSEQ => rseq(thread, args).into(),
         nr::LANDLOCK_CREATE_RULESET => landlock::create_ruleset(args),
         nr::LANDLOCK_RESTRICT_SELF => landlock::restrict_self(args),
-        nr::MBIND => policy::bind(),
+        nr::MBIND => mempolicy::bind(),
         nr::SECCOMP => seccomp::seccomp(thread, args),
         nr::PRCTL => seccomp::prctl(thread, args),
         nr::ARCH_PRCTL => arch_prctl(args),
@@ -323,7 +279,7 @@ fn dispatch_here(thread: &Thread, context: &mut Context, number: u64, args: [u64
         nr::FSTAT | nr::STAT | nr::LSTAT | nr::NEWFSTATAT | nr::STATX if has_daemon() => {
             status::handle(thread, context, number, args)
         }
-        _ => by_name::try_handle(thread, context, number, args)
+        _ => dev_fd::try_handle(thread, context, number, args)
             .or_else(|| path::try_handle(thread, context, number, args))
             .or_else(|| has_daemon().then(|| with_daemon(thread, context, number, args))?)
             .unwrap_or(Answer::PassOn),
@@ -369,7 +325,7 @@ fn with_daemon(thread: &Thread, context: &Context, number: u64, args: [u64; 6]) 
         nr::SENDTO | nr::SENDMSG if let Some(letter) = unix::Letter::of(number, args) => {
             return Some(unix::send(thread, context, number, args, &letter));
         }
-        nr::INOTIFY_ADD_WATCH if watch::goes_home(thread, context.mask, args) => {
+        nr::INOTIFY_ADD_WATCH if inotify::goes_home(thread, context.mask, args) => {
             return Some(Answer::Return(crate::arch::gadget::NOT_BEGUN));
         }
         _ if remote::takes(thread, number, &args) => {
@@ -388,14 +344,14 @@ fn with_daemon(thread: &Thread, context: &Context, number: u64, args: [u64; 6]) 
         nr::IO_SETUP => return Some(aio::setup(args).into()),
         nr::IO_DESTROY => return Some(aio::destroy(args).into()),
         nr::IO_SUBMIT => return Some(aio::submit(thread, context.mask, args)),
-        nr::PWRITEV2 => return aimed::try_write(number, args).map(Answer::Return),
-        nr::LINKAT => return Some(nameless::link(context, args)),
+        nr::PWRITEV2 => return append::try_write(number, args).map(Answer::Return),
+        nr::LINKAT => return Some(tmpfile::link(context, args)),
         nr::FLOCK => return Some(flock::handle(thread, context, args)),
         nr::TRUNCATE => return Some(lease::truncate(thread, context, args)),
         nr::CHDIR => {
             // SAFETY: the guest's own call.
             let answer = unsafe { blocking_here(context, number, args) };
-            memory_names::note_directory();
+            dev_shm::note_directory();
             return Some(answer);
         }
         nr::SYNC | nr::SYNCFS => return Some(sync::sync(thread, number, args).into()),
@@ -403,7 +359,7 @@ fn with_daemon(thread: &Thread, context: &Context, number: u64, args: [u64; 6]) 
         nr::RENAME | nr::RENAMEAT | nr::RENAMEAT2 => {
             return Some(rename::rename(context, number, args));
         }
-        nr::INOTIFY_ADD_WATCH => return Some(watch::add(GuestAddr(args[1]), args[2])),
+        nr::INOTIFY_ADD_WATCH => return Some(inotify::add(GuestAddr(args[1]), args[2])),
         nr::EPOLL_CTL => return epoll::refused(thread, args).map(|error| Answer::from(Err(error))),
         nr::GETDENTS64 => return Some(entries::getdents64(thread, context, args)),
         _ if descriptor::is_open(number) => {
@@ -411,7 +367,7 @@ fn with_daemon(thread: &Thread, context: &Context, number: u64, args: [u64; 6]) 
         }
         _ => {}
     }
-    lock::try_handle(thread, context, number, args)
+    record_lock::try_handle(thread, context, number, args)
         .or_else(|| descriptor::try_handle(thread, number, args))
         .or_else(|| ids::try_handle(thread, number, args))
         .or_else(|| kill::try_handle(thread, number, args))
@@ -420,7 +376,7 @@ fn with_daemon(thread: &Thread, context: &Context, number: u64, args: [u64; 6]) 
         .or_else(|| cpu_time::try_handle(thread, context, number, args))
         .or_else(|| socket::try_handle(thread, context, number, args))
         .or_else(|| ipc::try_handle(number, args))
-        .or_else(|| other::try_handle(thread, context, number, args))
+        .or_else(|| by_pid::try_handle(thread, context, number, args))
 }
 
 /// rseq(2): the kernel's, with what it registers noted for a move.

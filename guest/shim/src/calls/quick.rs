@@ -2,12 +2,17 @@
 //!
 //! Each answer is that of [`super::dispatch`], or [`Quick::Trap`], which asks it.
 
-use super::{
-    Answer, aio, cpu_time, cut, descriptor, entries, epoll, fifo, ids, lease, links, lock, memory,
-    memory_names, nameless, overrun, path, poll, priority, recalled, removed, rewound, robust,
-    shared_memory, socket, spread, stale, status, terminal, timed,
-};
+use super::Answer;
+use super::fs::{entries, fifo, path, recalled, removed, stale, status, tmpfile, truncate};
+use super::io::{descriptor, epoll, terminal};
+use super::locks::{lease, record_lock};
+use super::mm::{aio, memory, pi_futex, robust, shared_memory, spread};
+use super::net::socket;
+use super::pseudo::{dev_shm, links, rewound};
+use super::task::ids;
+use super::time::{cpu_time, overrun, poll, timed};
 use crate::arch::fast;
+use crate::calls::io::{copy, splice};
 use crate::doorbell::slot;
 use crate::fast::{Quick, rt_sigaction, rt_sigprocmask};
 use crate::host;
@@ -105,10 +110,10 @@ pub(crate) const fn rule(number: u64) -> Option<Rule> {
             if has_daemon() {
                 recalled::learn_linked(number, args);
             }
-            by_path(!memory_names::may_concern(number, args), number, args)
+            by_path(!dev_shm::may_concern(number, args), number, args)
         },
         nr::MKDIR | nr::MKDIRAT | nr::SYMLINK | nr::SYMLINKAT => {
-            |_, number, args| by_path(!memory_names::may_concern(number, args), number, args)
+            |_, number, args| by_path(!dev_shm::may_concern(number, args), number, args)
         }
         nr::UNLINK | nr::UNLINKAT | nr::RMDIR | nr::READLINK | nr::READLINKAT => if_plain,
         nr::ACCESS | nr::FACCESSAT | nr::FACCESSAT2 => if_plain,
@@ -223,7 +228,7 @@ fn wait_under(thread: &Thread, number: u64, args: [u64; 6]) -> Quick {
 
 fn futex(thread: &Thread, number: u64, args: [u64; 6]) -> Quick {
     if !memory::is_wake_op(args) {
-        return pass_if(priority::waits_until(args) || timed::try_note_end(thread, number, args));
+        return pass_if(pi_futex::waits_until(args) || timed::try_note_end(thread, number, args));
     }
     // SAFETY: the guest's own call.
     let result = unsafe { fast::call(nr::FUTEX, args) };
@@ -251,10 +256,10 @@ fn transfer(thread: &Thread, number: u64, args: [u64; 6], fd: i32) -> Quick {
 /// The same between the first argument and another descriptor.
 fn copy(thread: &Thread, number: u64, args: [u64; 6], other: u64) -> Quick {
     let passes = |fd| matches!(transfer(thread, number, args, host::int_arg(fd)), Quick::Pass);
-    let may_wait = || has_daemon() && super::splice::may_wait(number, args);
+    let may_wait = || has_daemon() && splice::may_wait(number, args);
     let is_plain = passes(args[0]) && passes(other) && !may_wait();
     if is_plain {
-        super::copy::learn_size(number, args);
+        copy::learn_size(number, args);
     }
     pass_if(is_plain)
 }
@@ -272,7 +277,7 @@ fn describe(thread: &Thread, number: u64, args: [u64; 6]) -> Quick {
 }
 
 fn open(thread: &Thread, number: u64, args: [u64; 6]) -> Quick {
-    if !path::is_plain(number, args) || spread::may_be_any() && cut::empties(number, args) {
+    if !path::is_plain(number, args) || spread::may_be_any() && truncate::empties(number, args) {
         return Quick::Trap;
     }
     if !has_daemon() {
@@ -281,7 +286,7 @@ fn open(thread: &Thread, number: u64, args: [u64; 6]) -> Quick {
     let Some(result) = issue(number, args) else { return Quick::Trap };
     if fifo::is_elsewhere(result)
         || lease::is_in_the_way(number, args, result)
-        || nameless::is_refused(number, args, result)
+        || tmpfile::is_refused(number, args, result)
     {
         return Quick::Trap;
     }
@@ -330,7 +335,7 @@ fn control(thread: &Thread, args: [u64; 6]) -> Quick {
     match if_near_and(matches!(request, TCGETS | TIOCGWINSZ | FIONREAD | FIONBIO), thread, args) {
         Quick::Pass if request == TCGETS && is_file() => Err(Errno::ENOTTY).into(),
         Quick::Pass if request == FIONREAD && is_file() => {
-            super::copy::learn_size(nr::IOCTL, args);
+            copy::learn_size(nr::IOCTL, args);
             Quick::Pass
         }
         quick => quick,
@@ -340,7 +345,7 @@ fn control(thread: &Thread, args: [u64; 6]) -> Quick {
 fn set_lock(thread: &Thread, args: [u64; 6]) -> Quick {
     match if_near(thread, host::int_arg(args[0])) {
         Quick::Pass if has_daemon() => {
-            lock::set_quickly(thread, args).map_or(Quick::Trap, Quick::from)
+            record_lock::set_quickly(thread, args).map_or(Quick::Trap, Quick::from)
         }
         quick => quick,
     }

@@ -2,7 +2,8 @@
 
 use super::{SA_NODEFER, SA_ONSTACK, SA_RESETHAND, SA_RESTART, is_fault, is_forced, is_move, veil};
 use crate::arch::frame::{self, AltStack, Context, Handler, SS_AUTODISARM, SigInfo};
-use crate::calls::{memory, overrun};
+use crate::calls::mm::memory;
+use crate::calls::time::overrun;
 use crate::host;
 use crate::process::Action;
 use crate::rewrite;

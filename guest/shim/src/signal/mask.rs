@@ -4,6 +4,7 @@ use super::{deliver, veil};
 use crate::arch::frame::{Context, SigInfo};
 use crate::arch::gadget;
 use crate::calls::Answer;
+use crate::calls::time::overrun;
 use crate::guest::{self, GuestAddr};
 use crate::host;
 use crate::restart::{self, Timeout};
@@ -155,7 +156,7 @@ pub(crate) fn rt_sigtimedwait(thread: &Thread, context: &Context, args: [u64; 6]
             thread.note(noted);
         }
     }
-    crate::calls::overrun::note_signal(&info);
+    overrun::note_signal(&info);
     if result > 0 && args[1] != 0 {
         super::restore_code(&mut info);
         info = super::with_sender(&info).unwrap_or(info);

@@ -22,8 +22,11 @@ pub(crate) mod veil;
 use crate::arch::frame::{Context, SigInfo};
 use crate::arch::gadget::{self, Place};
 use crate::arch::{copy, fast, switch};
-use crate::calls::other::from_host;
-use crate::calls::{aimed, passed};
+use crate::calls::io::append;
+use crate::calls::mm::pkeys;
+use crate::calls::task::by_pid::from_host;
+use crate::calls::task::exit;
+use crate::calls::time::passed;
 use crate::guest::{self, GuestAddr};
 use crate::host::{self, KernelAction};
 use crate::park;
@@ -82,7 +85,7 @@ extern "C" fn entry(signal: i32, info: *mut SigInfo, context: *mut Context) {
     let thread = Thread::current();
     // SAFETY: the kernel made both for this handler, on this stack.
     let (info, context) = unsafe { (&mut *info, &mut *context) };
-    crate::calls::keys::take_rights(context);
+    pkeys::take_rights(context);
     // The handler's mask is added to the one that it interrupts, and taken off at its end.
     thread.note_mask(context.mask);
     // A handler within another serves the same guest.
@@ -94,7 +97,7 @@ extern "C" fn entry(signal: i32, info: *mut SigInfo, context: *mut Context) {
     if place == Place::PassAfter {
         // Whichever signal is first: the daemon's may come after a handler has begun.
         let number = host::uint_arg(thread.pass_number.get()).into();
-        aimed::follow_append(number, context.call().1, context.regs.rax.cast_signed());
+        append::follow_append(number, context.call().1, context.regs.rax.cast_signed());
     }
     caught(thread, signal, info, context);
     if is_outermost && thread.first_noted().is_some() {
@@ -175,7 +178,7 @@ fn trapped(thread: &Thread, info: &mut SigInfo, context: &mut Context) -> bool {
             info.errno = data;
             return false;
         }
-        Verdict::End => crate::calls::exit::end_strictly(thread),
+        Verdict::End => exit::end_strictly(thread),
         // A filter of the guest's did.
         Verdict::Shim if !crate::filter::may_trap(context.call().0) => return false,
         Verdict::Shim => {

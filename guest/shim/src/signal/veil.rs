@@ -11,7 +11,7 @@
 
 use super::deliver;
 use crate::arch::frame::SigInfo;
-use crate::calls::other;
+use crate::calls::task::by_pid;
 use crate::host;
 use crate::process::has_daemon;
 use crate::thread::Thread;
@@ -137,7 +137,7 @@ pub(super) fn hold(thread: &Thread, info: &SigInfo) -> bool {
 /// Whether the thread was there to be sent it.
 fn send_on(to: &Thread, info: &SigInfo) -> bool {
     let id = u64::from(to.tid.get());
-    let on_host = if has_daemon() { other::to_host(id) } else { Ok(id) };
+    let on_host = if has_daemon() { by_pid::to_host(id) } else { Ok(id) };
     on_host.and_then(|id| deliver::send_to(id, info)).is_ok()
 }
 

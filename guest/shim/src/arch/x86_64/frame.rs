@@ -1,7 +1,7 @@
 //! Signal frames as the kernel lays them out (`arch/x86/kernel/signal_64.c`), and the registers in them.
 
 use super::keys;
-use crate::calls::keys::rights_at;
+use crate::calls::mm::pkeys::rights_at;
 use crate::guest::{self, GuestAddr};
 use dunix_shim_core::Errno;
 use dunix_shim_core::signal::SigSet;

@@ -1,0 +1,232 @@
+//! System V IPC (svipc(7)): who uses an object goes to its node, and what the kernel says of who has used it is said in the fabric's numbers.
+
+use crate::arch::frame::Context;
+use crate::calls::io::remote::{self, Attempt};
+use crate::calls::pseudo::proc_text::{self, memory_file};
+use crate::calls::task::by_pid::from_host;
+use crate::calls::{Answer, blocking_here};
+use crate::guest::{self, GuestAddr};
+use crate::host;
+use crate::process::has_daemon;
+use crate::thread::Thread;
+use core::sync::atomic::{AtomicU64, Ordering};
+use dunix_guest_abi::doorbell::{IPC_GET, IPC_GOT, IPC_USE};
+use dunix_guest_abi::proc_text::{IPC_LINE_BYTES, ipc_line};
+use dunix_shim_core::{Errno, nr};
+
+/// Commands that all three kinds of objects have.
+const IPC_64: u64 = 0x100;
+const IPC_STAT: u64 = 2;
+const IPC_INFO: u64 = 3;
+/// semctl(2): who changed a semaphore last.
+const GETPID: u64 = 11;
+/// semctl(2): objects by index.
+const SEM_STAT: u64 = 18;
+/// shmctl(2): objects by index.
+const SHM_STAT: u64 = 13;
+const SHM_STAT_ANY: u64 = 15;
+/// msgctl(2): the same.
+const MSG_STAT: u64 = 11;
+const MSG_STAT_ANY: u64 = 13;
+
+/// Words of 32 bits of `struct shmid64_ds`, and where `shm_cpid` and `shm_lpid` are.
+const SEGMENT_WORDS: usize = 28;
+const SEGMENT_PIDS: [usize; 2] = [20, 21];
+/// The same of `struct msqid64_ds`: `msg_lspid` and `msg_lrpid`.
+const QUEUE_WORDS: usize = 30;
+const QUEUE_PIDS: [usize; 2] = [24, 25];
+
+/// shmget(2), semget(2), msgget(2), mq_open(2), mq_unlink(2): keys and names are the fabric's, and who uses an object goes to its node.
+pub(crate) fn get(thread: &Thread, context: &Context, number: u64, args: [u64; 6]) -> Answer {
+    let flags = match number {
+        nr::MSGGET | nr::MQ_OPEN => args[1],
+        nr::MQ_UNLINK => 0,
+        _ => args[2],
+    };
+    match remote::use_name(thread, context.mask, IPC_GET, [number, args[0], flags, let_go(), 0]) {
+        Attempt::Here(_) => {
+            // SAFETY: the guest's own call.
+            let answer = unsafe { blocking_here(context, number, args) };
+            if let (nr::SHMGET | nr::SEMGET | nr::MSGGET, Answer::Return(got)) = (number, &answer) {
+                // Nobody else hears of the number, by which the process is known to need this node.
+                let _ = remote::use_name(
+                    thread,
+                    context.mask,
+                    IPC_GOT,
+                    [number, got.cast_unsigned(), 0, 0, 0],
+                );
+            }
+            answer
+        }
+        Attempt::Ended(result) => Answer::Return(result),
+    }
+}
+
+/// Numbers that the daemon has been told of, each with the call that gives such, at a place by the number. A child has them as its parent.
+static TOLD: [AtomicU64; 16] = [const { AtomicU64::new(0) }; 16];
+
+/// The same of sets of semaphores in which something is to be undone, each with the process that has told: a child has to do so anew.
+static UNDOING: [AtomicU64; 16] = [const { AtomicU64::new(0) }; 16];
+
+/// Forgets what the daemon has been told, unless another thread may be waiting for one of these objects: 1 then.
+fn let_go() -> u64 {
+    let mut threads = 0;
+    Thread::for_each(|_| threads += 1);
+    if threads > 1 {
+        return 0;
+    }
+    TOLD.iter().for_each(|told| told.store(0, Ordering::Relaxed));
+    1
+}
+
+/// Whether it is a semop(2) of which something is to be undone when the process ends.
+fn is_undone(number: u64, [_, operations, count, ..]: [u64; 6]) -> bool {
+    const SEM_UNDO: u16 = 0x1000;
+    // `struct sembuf`: semaphore, operation, flags.
+    let read = |index| guest::read::<[u8; 6]>(GuestAddr(operations).plus(index * 6)).ok();
+    let mut operations = (0..u64::from(host::uint_arg(count))).map_while(read);
+    matches!(number, nr::SEMOP | nr::SEMTIMEDOP)
+        && operations.any(|[.., low, high]| u16::from_le_bytes([low, high]) & SEM_UNDO != 0)
+}
+
+/// The call that gives the number which a call takes first; `None` if that is no object's.
+fn giver_of(number: u64, args: [u64; 6]) -> Option<u64> {
+    /// Commands that take an index or nothing: `IPC_INFO`, and each kind's `_STAT`, `_INFO` and `_STAT_ANY`.
+    fn names_one(command: u64, first_of_kind: u64) -> bool {
+        let command = u64::from(host::uint_arg(command)) & !IPC_64;
+        command != IPC_INFO && !(first_of_kind..first_of_kind + 3).contains(&command)
+    }
+    match number {
+        nr::SHMAT => Some(nr::SHMGET),
+        nr::SEMOP | nr::SEMTIMEDOP => Some(nr::SEMGET),
+        nr::MSGSND | nr::MSGRCV => Some(nr::MSGGET),
+        nr::SHMCTL => names_one(args[1], SHM_STAT).then_some(nr::SHMGET),
+        nr::SEMCTL => names_one(args[2], SEM_STAT).then_some(nr::SEMGET),
+        nr::MSGCTL => names_one(args[1], MSG_STAT).then_some(nr::MSGGET),
+        _ => None,
+    }
+}
+
+/// Whether this node's kernel has an object, of which it would tell: it is given no place for that.
+fn is_here(giver: u64, id: u64) -> bool {
+    let (number, args) = match giver {
+        nr::SHMGET => (nr::SHMCTL, [id, IPC_STAT, 0, 0, 0, 0]),
+        nr::SEMGET => (nr::SEMCTL, [id, 0, IPC_STAT, 0, 0, 0]),
+        _ => (nr::MSGCTL, [id, IPC_STAT, 0, 0, 0, 0]),
+    };
+    // SAFETY: fails either way.
+    unsafe { host::call(number, args) != Err(Errno::EINVAL) }
+}
+
+/// Before a call on an object whose number the process may have from anybody: goes to its node, and stays there until it needs another. An answer
+/// ends the call.
+pub(crate) fn follow(
+    thread: &Thread,
+    context: &Context,
+    number: u64,
+    args: [u64; 6],
+) -> Option<Answer> {
+    let giver = giver_of(number, args).filter(|_| has_daemon())?;
+    let id = u64::from(host::uint_arg(args[0]));
+    let at = host::to_usize(id) % TOLD.len();
+    let (told, entry) = (&TOLD[at], giver << 32 | id);
+    let (undoing, own) = (&UNDOING[at], u64::from(thread.process().pid()) << 32 | id);
+    let undoes = undoing.load(Ordering::Relaxed) != own && is_undone(number, args);
+    if told.load(Ordering::Relaxed) == entry && !undoes {
+        return None;
+    }
+    let say = |wish, may_leave| {
+        remote::use_name(thread, context.mask, wish, [giver, id, undoes.into(), may_leave, 0])
+    };
+    if !is_here(giver, id)
+        && let Attempt::Ended(result) = say(IPC_USE, let_go())
+    {
+        return Some(Answer::Return(result));
+    }
+    // It may have moved meanwhile.
+    if is_here(giver, id) && matches!(say(IPC_GOT, 0), Attempt::Here(_)) {
+        told.store(entry, Ordering::Relaxed);
+        if undoes {
+            undoing.store(own, Ordering::Relaxed);
+        }
+    }
+    None
+}
+
+/// Handles a call whose answer names processes.
+pub(crate) fn try_handle(number: u64, args: [u64; 6]) -> Option<Answer> {
+    let answer = match (number, args[1] & !IPC_64, args[2] & !IPC_64) {
+        (nr::SEMCTL, _, GETPID) => last_changer(args),
+        (nr::SHMCTL, IPC_STAT | SHM_STAT | SHM_STAT_ANY, _) => {
+            status::<SEGMENT_WORDS>(number, args, SEGMENT_PIDS)
+        }
+        (nr::MSGCTL, IPC_STAT | MSG_STAT | MSG_STAT_ANY, _) => {
+            status::<QUEUE_WORDS>(number, args, QUEUE_PIDS)
+        }
+        _ => return None,
+    };
+    Some(answer.into())
+}
+
+fn last_changer(args: [u64; 6]) -> Result<u64, Errno> {
+    // SAFETY: the guest's own call, which touches no memory.
+    let host = unsafe { host::call(nr::SEMCTL, args) }?;
+    Ok(u64::from(from_host(host::uint_arg(host))))
+}
+
+/// Asks for the object's structure, and writes it with the fabric's numbers.
+fn status<const WORDS: usize>(number: u64, args: [u64; 6], pids: [usize; 2]) -> Result<u64, Errno> {
+    let mut object = [0u32; WORDS];
+    let [id, command, to, ..] = args;
+    // SAFETY: writes the structure only, whose size is the kernel's.
+    let result = unsafe { host::call(number, [id, command, object.as_mut_ptr() as u64, 0, 0, 0]) }?;
+    // What the kernel wrote is not the compiler's to guess.
+    let mut object = core::hint::black_box(object);
+    for at in pids {
+        object[at] = from_host(object[at]);
+    }
+    guest::write(GuestAddr(to), &object)?;
+    Ok(result)
+}
+
+/// Opens `/proc/sysvipc/shm` or `msg` (zero-terminated) as a copy with the fabric's numbers.
+///
+/// # Errors
+/// What opening or reading reports; `EIO` if a line is longer than the kernel's are.
+pub(crate) fn open_list(path: &[u8], columns: [usize; 2], flags: u64) -> Result<u64, Errno> {
+    let file = host::openat(host::AT_FDCWD, path, host::O_CLOEXEC)?;
+    let copy = memory_file(&[], flags)?;
+    let copied = copy_lines(file, host::int_arg(copy), columns);
+    host::close(file);
+    match copied.and_then(|()| proc_text::rewind(copy)) {
+        Ok(()) => Ok(copy),
+        Err(error) => {
+            host::close(host::int_arg(copy));
+            Err(error)
+        }
+    }
+}
+
+fn copy_lines(from: i32, to: i32, columns: [usize; 2]) -> Result<(), Errno> {
+    let mut text = [0u8; 4 * IPC_LINE_BYTES];
+    let (mut used, mut offset) = (0, 0);
+    loop {
+        let got = host::pread(from, &mut text[used..], offset)?;
+        offset += got as u64;
+        used += got;
+        let whole = text[..used].iter().rposition(|&b| b == b'\n').map_or(0, |at| at + 1);
+        for line in text[..whole].split_inclusive(|&b| b == b'\n') {
+            let mut out = [0u8; IPC_LINE_BYTES];
+            let bytes = ipc_line(line, columns, from_host, &mut out).ok_or(Errno::EIO)?;
+            host::write_all(to, &out[..bytes]);
+        }
+        if got == 0 {
+            return Ok(());
+        }
+        if whole == 0 && used == text.len() {
+            return Err(Errno::EIO);
+        }
+        text.copy_within(whole..used, 0);
+        used -= whole;
+    }
+}

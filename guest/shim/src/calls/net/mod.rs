@@ -1,0 +1,9 @@
+//! Sockets: their ports, names and credentials are the fabric's.
+//!
+//! - [`socket`] - where calls on sockets begin
+//! - [`unix`] - Unix sockets by name
+//! - [`receive`] - receiving that waits for more than the first message
+
+pub(super) mod receive;
+pub(crate) mod socket;
+pub(super) mod unix;
