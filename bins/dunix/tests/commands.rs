@@ -227,6 +227,15 @@ fn a_node_is_emptied_and_told_so() {
 }
 
 #[test]
+fn a_drain_fails_while_others_need_the_node() {
+    let fabric = Fabric::start("needed");
+    *fabric.backend.kept_objects.lock().unwrap() = 2;
+    let output = fabric.output(&["drain", "--json", "n2"]);
+    assert_eq!(output.status.code(), Some(1));
+    assert!(stderr(&output).contains("still need n2"), "{}", stderr(&output));
+}
+
+#[test]
 fn nothing_is_sent_to_a_node_that_is_emptied_meanwhile() {
     let fabric = Fabric::start("drains");
     *fabric.backend.drained_next.lock().unwrap() = Some("n2".to_owned());

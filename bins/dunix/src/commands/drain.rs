@@ -74,10 +74,16 @@ pub async fn run(fabric: &Fabric, args: &DrainArgs) -> Result<(), Failure> {
             emptied = Err(Failure { message: format!("{earlier}{why}"), status: refusal.status });
         }
     }
-    if let Some(node) = node.filter(|_| !args.json) {
+    let Some(node) = node else { return emptied };
+    if !args.json {
         writeln!(stdout, "{}", verdict(&node, emptied.is_ok()))?;
     }
-    emptied
+    emptied?;
+    if node.kept_objects > 0 {
+        let hint = "`dunix explain PID` shows the home of each descriptor";
+        return Err(Failure::failed(format!("processes elsewhere still need {name}; {hint}")));
+    }
+    Ok(())
 }
 
 /// The name of the node that serves a volume now; `None`: none that stays stands by.

@@ -55,6 +55,8 @@ pub(crate) struct Fake {
     pub(crate) drained: Mutex<Vec<String>>,
     /// A node that somebody else begins to empty at the next move.
     pub(crate) drained_next: Mutex<Option<String>>,
+    /// What each node keeps for processes elsewhere.
+    pub(crate) kept_objects: Mutex<u32>,
     pub(crate) volumes: Mutex<Vec<VolumeRequest>>,
     pub(crate) limits: Mutex<Vec<LimitRequest>>,
 }
@@ -147,7 +149,7 @@ impl AdminBackend for Fake {
             cpus_milli: 2000,
             load_milli: Some(250),
             processes: 1,
-            kept_objects: 0,
+            kept_objects: *self.kept_objects.lock().unwrap(),
             memory_bytes_total: 1 << 30,
             memory_bytes_free: 1 << 29,
             memory_pressure_milli: 125,

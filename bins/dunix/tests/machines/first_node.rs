@@ -347,7 +347,9 @@ fn machines_are_switched_off_and_on_while_others_work() {
         let before: u32 = machine.dunix(count).trim().parse().expect("a number");
         let more = |now: &str| now.trim().parse::<u32>().is_ok_and(|now| now > before + 2);
         machine.wait_until_prints(count, more);
-        let said = machine.dunix(&["drain", "n1"]);
+        // It fails while others have pipes there, which is waited out below.
+        let said = machine.command(&["drain", "n1"]).output().expect("nsenter runs").stdout;
+        let said = String::from_utf8_lossy(&said);
         assert!(said.contains("n1 is empty") && said.contains("it has the tree"), "{said}");
         machine.wait_until_prints(&["nodes", "--json"], |json| {
             let nodes: Vec<serde_json::Value> = serde_json::from_str(json).expect("JSON");
