@@ -236,6 +236,14 @@ fn a_drain_fails_while_others_need_the_node() {
 }
 
 #[test]
+fn a_drain_waits_for_a_node_that_is_slow_to_answer() {
+    let fabric = Fabric::start("slow-drain");
+    *fabric.backend.silences.lock().unwrap() = 8;
+    let said = stdout(&fabric.output(&["drain", "n2"]));
+    assert!(said.ends_with("n2 is empty\n"), "{said}");
+}
+
+#[test]
 fn nothing_is_sent_to_a_node_that_is_emptied_meanwhile() {
     let fabric = Fabric::start("drains");
     *fabric.backend.drained_next.lock().unwrap() = Some("n2".to_owned());

@@ -125,13 +125,18 @@ async fn settled(fabric: &Fabric, name: &str) -> Result<Option<NodeInfo>, Failur
     let (mut least, mut since) = (u32::MAX, Instant::now());
     loop {
         let nodes = client::nodes(fabric).await?;
-        let node = find(&nodes, name).filter(|node| node.state != NodeState::Suspect).cloned();
-        let kept = node.as_ref().map_or(0, |node| node.kept_objects);
+        let node = find(&nodes, name).cloned();
+        // Neither its objects nor its processes are listed then.
+        let is_silent = node.as_ref().is_some_and(|node| node.state == NodeState::Suspect);
+        let kept = if is_silent { u32::MAX } else { node.as_ref().map_or(0, |it| it.kept_objects) };
         if kept < least {
             (least, since) = (kept, Instant::now());
         }
         if kept == 0 || since.elapsed() > SETTLES_WITHIN {
-            return Ok(node);
+            return match is_silent {
+                true => Err(Failure::failed(format!("node {name} does not answer"))),
+                false => Ok(node),
+            };
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }

@@ -57,6 +57,8 @@ pub(crate) struct Fake {
     pub(crate) drained_next: Mutex<Option<String>>,
     /// What each node keeps for processes elsewhere.
     pub(crate) kept_objects: Mutex<u32>,
+    /// In so many more lists a node that is emptied is suspect.
+    pub(crate) silences: Mutex<u32>,
     pub(crate) volumes: Mutex<Vec<VolumeRequest>>,
     pub(crate) limits: Mutex<Vec<LimitRequest>>,
 }
@@ -135,10 +137,14 @@ impl AdminBackend for Fake {
     }
 
     async fn nodes(&self) -> Result<Vec<NodeInfo>, AdminError> {
+        let mut silences = self.silences.lock().unwrap();
+        let is_silent = *silences > 0;
+        *silences = silences.saturating_sub(1);
         let node = |id: u32| NodeInfo {
             id: NodeId(id),
             name: format!("n{id}"),
             state: match self.drained.lock().unwrap().contains(&format!("n{id}")) {
+                true if is_silent => NodeState::Suspect,
                 true => NodeState::Draining,
                 false => NodeState::Up,
             },
