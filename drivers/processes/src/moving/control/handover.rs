@@ -4,7 +4,7 @@
 //! ```text
 //! request, peers, deaths, ends --> Node::advance_move --> machine + table (one lock)
 //!                                        |--> messages to the other node
-//!                                        `--> orders --> the move's task: leave.rs, come.rs
+//!                                        `--> orders --> the move's task: source.rs, target.rs
 //! ```
 //!
 //! Architecture invariant: whether a process runs is decided here and nowhere else in this folder; a
