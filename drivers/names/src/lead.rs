@@ -17,7 +17,7 @@ use dunix_wire::{
 };
 use rustix::{
     io::Errno,
-    net::{RecvFlags, SendFlags, Shutdown, recv, send, shutdown, sockopt},
+    net::{SendFlags, Shutdown, send, shutdown, sockopt},
 };
 use std::{
     future::poll_fn,
@@ -404,19 +404,14 @@ enum Read {
     End,
 }
 
-/// Reads without waiting. The kernel ends a read before an urgent byte, and tells of one that is next only when that has come.
+/// Reads without waiting.
 fn read(socket: &TcpStream) -> io::Result<Read> {
-    let mut next = [0];
-    if recv(socket, &mut next, RecvFlags::PEEK | RecvFlags::DONTWAIT)?.0 == 0 {
-        return Ok(Read::End);
-    }
-    if messages::is_at_mark(socket.as_fd())? {
-        recv(socket, &mut next, RecvFlags::DONTWAIT)?;
-        return Ok(Read::Urgent(next[0]));
+    if let Some(byte) = messages::receive_urgent(socket.as_fd())? {
+        return Ok(Read::Urgent(byte));
     }
     let mut room = Room::take();
     let count = socket.try_read(room.as_mut())?;
-    Ok(Read::Bytes(room.into_bytes(count)))
+    Ok(if count == 0 { Read::End } else { Read::Bytes(room.into_bytes(count)) })
 }
 
 /// `writing`: lasts as long as this, or is told why that fails.

@@ -1,8 +1,9 @@
 //! Socket calls whose addresses and control data are taken as they are (socket(7)).
 
 use crate::{Errno, Result, capabilities, check};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::mm::{MapFlags, ProtFlags, mmap_anonymous, munmap};
-use rustix::net::{RecvFlags, SendFlags, sockopt};
+use rustix::net::{AddressFamily, RecvFlags, SendFlags, recv, sockopt};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 
@@ -183,10 +184,7 @@ pub fn receive(socket: BorrowedFd<'_>, body: &mut [u8], flags: i32) -> Result<Me
 }
 
 /// Whether all that was sent before the urgent byte of a connection has been read (sockatmark(3)).
-///
-/// # Errors
-/// What ioctl(2) reports.
-pub fn is_at_mark(socket: BorrowedFd<'_>) -> Result<bool> {
+fn is_at_mark(socket: BorrowedFd<'_>) -> Result<bool> {
     /// `SIOCATMARK`
     const IS_NEXT: libc::c_ulong = 0x8905;
     let mut is_next: libc::c_int = 0;
@@ -195,24 +193,34 @@ pub fn is_at_mark(socket: BorrowedFd<'_>) -> Result<bool> {
     Ok(is_next != 0)
 }
 
-/// Takes the urgent byte of a connection (tcp(7), `MSG_OOB`) if it [is next](is_at_mark). `None`: other bytes are, or the end.
+/// Takes the urgent byte of a connection (tcp(7), `MSG_OOB`) if it is next. `None`: other bytes are, or the end; a read ends before an urgent one.
+///
+/// The socket must have `SO_OOBINLINE`. Without it TCP drops an urgent byte that is next when another one comes, and keeps one that was taken
+/// for whoever sets that option later.
 ///
 /// # Errors
-/// `EAGAIN` if there is nothing: a read must not follow then, as it would drop an urgent byte that has come meanwhile. Else what ioctl(2) and
+/// `EAGAIN` if there is nothing: a read must not follow then, as it would miss the mark of a byte that has come meanwhile. Else what ioctl(2) and
 /// recv(2) report.
 pub fn receive_urgent(socket: BorrowedFd<'_>) -> Result<Option<u8>> {
-    let mut byte = [0];
-    // First: what this sees lies before any urgent byte that comes later.
-    let seen = rustix::net::recv(socket, &mut byte, RecvFlags::PEEK | RecvFlags::DONTWAIT);
-    if matches!(seen, Ok(_) | Err(Errno::AGAIN)) && is_at_mark(socket)? {
-        match receive(socket, &mut byte, libc::MSG_OOB | libc::MSG_DONTWAIT) {
-            Ok(message) if message.bytes == 1 => return Ok(Some(byte[0])),
-            // It has been taken, or has not come yet.
-            Ok(_) | Err(Errno::INVAL | Errno::AGAIN) => {}
-            Err(errno) => return Err(errno),
+    let mut byte = [0_u8];
+    // The look comes first: what it sees gets no mark later.
+    while recv(socket, &mut byte, RecvFlags::PEEK | RecvFlags::DONTWAIT)?.0 == 1
+        && is_at_mark(socket)?
+    {
+        let mut asked = [PollFd::new(&socket, PollFlags::PRI)];
+        rustix::io::retry_on_intr(|| poll(&mut asked, Some(&Timespec::default())))?;
+        // By its process, before the socket had the option. unix(7) keeps only the mark then.
+        let was_taken = !asked[0].revents().contains(PollFlags::PRI);
+        let is_gone = was_taken && sockopt::socket_domain(socket)? == AddressFamily::UNIX;
+        // The answer may have been about a later byte.
+        if is_gone || !is_at_mark(socket)? {
+            break;
+        }
+        if recv(socket, &mut byte, RecvFlags::DONTWAIT)?.0 == 1 && !was_taken {
+            return Ok(Some(byte[0]));
         }
     }
-    seen.map(|_| None)
+    Ok(None)
 }
 
 /// Sends bytes of which the last is urgent, without waiting: a full socket gets more room for that moment.
@@ -336,7 +344,7 @@ pub fn connect(socket: BorrowedFd<'_>, address: &[u8]) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rustix::net::{AddressFamily, SocketFlags, SocketType, socketpair};
+    use rustix::net::{SocketFlags, SocketType, socketpair};
     use std::os::fd::AsFd;
 
     #[test]
@@ -382,13 +390,33 @@ mod tests {
         assert_eq!(receive(connection.as_fd(), &mut [0; 9], 0).unwrap().bytes, 1);
     }
 
+    fn connection() -> (OwnedFd, OwnedFd) {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        client.set_nodelay(true).unwrap();
+        (client.into(), listener.accept().unwrap().0.into())
+    }
+
+    #[test]
+    fn an_urgent_byte_is_taken_once() {
+        let (a, b) = connection();
+        send(a.as_fd(), b"!", &[], libc::MSG_OOB).unwrap();
+        send(a.as_fd(), b"two", &[], 0).unwrap();
+        assert_eq!(receive(b.as_fd(), &mut [0; 9], libc::MSG_PEEK).unwrap().bytes, 3);
+        assert_eq!(receive(b.as_fd(), &mut [0], libc::MSG_OOB).unwrap().bytes, 1);
+        sockopt::set_socket_oobinline(&b, true).unwrap();
+        assert_eq!(receive_urgent(b.as_fd()), Ok(None));
+        assert_eq!(receive(b.as_fd(), &mut [0; 9], 0).unwrap().bytes, 3);
+    }
+
     #[test]
     fn an_urgent_byte_is_taken_in_its_place() {
-        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let a = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-        let (b, _) = listener.accept().unwrap();
+        let (a, b) = connection();
+        sockopt::set_socket_oobinline(&b, true).unwrap();
         assert_eq!(receive_urgent(b.as_fd()), Err(Errno::AGAIN));
-        for (bytes, flags) in [(&b"one"[..], 0), (b"!", libc::MSG_OOB), (b"two", 0)] {
+        for (bytes, flags) in
+            [(&b"o"[..], libc::MSG_OOB), (b"ne", 0), (b"!", libc::MSG_OOB), (b"two", 0)]
+        {
             assert_eq!(send(a.as_fd(), bytes, &[], flags), Ok(bytes.len()));
         }
         drop(a);

@@ -228,6 +228,10 @@ fn describe(
     let file = (stat.st_dev, stat.st_ino);
     if let Some(side) = halted.find(file) {
         let Some(Socket { fd: ours, waiting }) = side.relayed() else { return Ok(None) };
+        // An image has no place for the mark of an urgent byte.
+        if ready_now(ours) & PollFlags::PRI.bits() != 0 {
+            return Ok(None);
+        }
         let unread = |end: &OwnedFd| {
             let queued = usize::try_from(ioctl_fionread(end)?).unwrap_or(usize::MAX);
             unread_of(end, queued)

@@ -24,7 +24,6 @@ use dunix_wire::processes::resident::SocketImage;
 use dunix_wire::processes::{CallExtra, HaltedSocket, ProcessesAnswer, ProcessesCall};
 use rustix::event::PollFlags;
 use rustix::io::fcntl_dupfd_cloexec;
-use rustix::net::sockopt;
 use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex};
@@ -259,8 +258,6 @@ impl Node {
     ) -> ToCarry {
         let name = ObjectId { home: self.id, serial: object };
         let relay = Arc::new(Relay::new((0, 0), None, StandsFor::Carried(name)).0);
-        // It is for the process's end to say where an urgent byte is read.
-        let _ = sockopt::set_socket_oobinline(&fd, false);
         self.homes.carriers.begin(object, carrier, relay.clone());
         ToCarry { object, socket: fd.into(), relay, connected, _end: end }
     }

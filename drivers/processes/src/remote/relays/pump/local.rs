@@ -145,8 +145,8 @@ impl Local {
         }
     }
 
-    fn try_write(&self, from: &[u8], along: Along<'_>) -> Result<usize> {
-        let (socket, now) = (self.fd.get_ref().as_fd(), SendFlags::DONTWAIT.bits());
+    fn try_write(&self, from: &[u8], along: Along<'_>, flags: SendFlags) -> Result<usize> {
+        let (socket, now) = (self.fd.get_ref().as_fd(), (flags | SendFlags::DONTWAIT).bits());
         loop {
             let result = messages::send_with(socket, from, &[], along, now.cast_signed());
             if result != Err(Errno::INTR) {
@@ -170,6 +170,15 @@ impl Local {
 
     /// Writes some bytes, with the descriptors. Given up, it has written nothing.
     pub(super) async fn write(&self, from: &[u8], descriptors: &[BorrowedFd<'_>]) -> Result<usize> {
+        self.write_as(from, descriptors, SendFlags::empty()).await
+    }
+
+    async fn write_as(
+        &self,
+        from: &[u8],
+        descriptors: &[BorrowedFd<'_>],
+        flags: SendFlags,
+    ) -> Result<usize> {
         let sender = match &self.writing {
             Some(writing) => writing.author.sender().await,
             None => None,
@@ -178,7 +187,7 @@ impl Local {
         let mut is_closed = false;
         loop {
             // Before any wait: this loop has the runtime forget that there is room.
-            match self.try_write(from, along) {
+            match self.try_write(from, along, flags) {
                 Err(Errno::AGAIN) => self.writing.iter().for_each(|it| it.filled.notify_one()),
                 result => return result,
             }
@@ -212,7 +221,9 @@ impl Local {
             BorneKind::Plain => return self.write_all(&message.bytes, &message.descriptors).await,
             BorneKind::Urgent => {
                 // A socket that knows no urgent bytes goes without.
-                let _ = messages::send_urgent(self.fd().as_fd(), &message.bytes);
+                if messages::send_urgent(self.fd().as_fd(), &message.bytes) == Err(Errno::AGAIN) {
+                    return self.write_as(&message.bytes, &[], SendFlags::OOB).await.map(drop);
+                }
             }
             BorneKind::Refusal if self.end == End::UnixSocket => self.refuse(),
             // A peer of TCP does not learn of it.
@@ -303,7 +314,7 @@ mod tests {
             return;
         }
         let local = Local::new(OwnedFd::from(ours), End::UnixSocket, Interest::WRITABLE).unwrap();
-        while local.try_write(&[0; PIPE_BUF], Along::default()).is_ok() {}
+        while local.try_write(&[0; PIPE_BUF], Along::default(), SendFlags::empty()).is_ok() {}
         let (bytes, kind, done) =
             (b"!".to_vec(), BorneKind::Urgent, tokio::sync::oneshot::channel().0);
         let mut message = Message { bytes, descriptors: Vec::new(), kind, sender: None, done };
@@ -311,13 +322,17 @@ mod tests {
         let mut byte = [0_u8];
         rustix::net::recv(&theirs, &mut byte, RecvFlags::OOB).unwrap();
         assert_eq!(&byte, b"!");
+        // When that is used up, too, it waits.
+        while messages::send_urgent(local.fd().as_fd(), b"?").is_ok() {}
+        let write = Box::pin(local.write_message(&mut message));
+        assert!(tokio::time::timeout(Duration::ZERO, write).await.is_err());
     }
 
     #[tokio::test]
     async fn a_write_to_a_full_socket_ends_when_its_peer_reads_no_more() {
         let (ours, theirs) = UnixStream::pair().unwrap();
         let local = Local::new(OwnedFd::from(ours), End::UnixSocket, Interest::WRITABLE).unwrap();
-        while local.try_write(&[0; PIPE_BUF], Along::default()).is_ok() {}
+        while local.try_write(&[0; PIPE_BUF], Along::default(), SendFlags::empty()).is_ok() {}
         let mut write = Box::pin(local.write(b"x", &[]));
         assert!(tokio::time::timeout(Duration::ZERO, &mut write).await.is_err());
         rustix::net::shutdown(&theirs, Shutdown::Read).unwrap();

@@ -463,6 +463,8 @@ pub(super) async fn relay_socket(
 ) -> std::io::Result<Relayed> {
     let fd = Arc::new(socket.fd);
     bearer.hands().note_relay(&fd);
+    // See `receive_urgent`. A process that gets this socket back brings its own choice.
+    sockopt::set_socket_oobinline(&fd, true)?;
     let reading = rustix::io::fcntl_dupfd_cloexec(&fd, 0)?;
     let is_unix = sockopt::socket_domain(&fd) == Ok(AddressFamily::UNIX);
     let end = if is_unix { End::UnixSocket } else { End::Socket };
