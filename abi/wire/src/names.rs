@@ -30,9 +30,29 @@ pub enum NameCall {
     /// From a coordinator that has forgotten everything: which ports does the node hold or watch?
     All,
     /// To the other side of a connection that is led, when it has written all that came before: this byte is urgent (tcp(7)).
-    Urgent(Connection, u8),
+    Urgent(Connection, Faces, u8),
     /// As [`NameCall::Pass`], of a UDP port. Answered when all who watch it have been told.
     PassDatagrams(u16, NodeId),
+}
+
+/// Whom the socket of one side of a led connection is connected to. A node has both sides if the listener has come to its client meanwhile.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Faces {
+    /// It has accepted.
+    Client,
+    /// It has connected.
+    Server,
+}
+
+impl Faces {
+    /// That of the other side.
+    #[must_use]
+    pub fn other(self) -> Faces {
+        match self {
+            Faces::Client => Faces::Server,
+            Faces::Server => Faces::Client,
+        }
+    }
 }
 
 /// What a node knows of its ports.

@@ -13,7 +13,7 @@ use dunix_transport::{
 };
 use dunix_wire::{
     Topic,
-    names::{Connection, NameCall},
+    names::{Connection, Faces, NameCall},
 };
 use rustix::{
     io::Errno,
@@ -48,8 +48,8 @@ const BUFFER_BYTES: usize = 128 << 10;
 /// How long to wait before accepting again when descriptors have run out.
 pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// The node of a connection's other side, and which it is.
-pub(crate) type Name = (NodeId, Connection);
+/// The node of a connection's other side, which connection it is, and which side this is.
+pub(crate) type Name = (NodeId, Connection, Faces);
 
 /// Accepts connections for a listener on `holder` until the task is aborted.
 pub(crate) async fn accept(names: Names, listener: TcpListener, holder: NodeId) {
@@ -104,7 +104,7 @@ async fn depart(
     let header = dunix_wire::encode(&connection);
     let opened = names.0.mesh.open_stream(holder, Topic::Names, header).await;
     match opened {
-        Ok(stream) => Some(Relay::new(names, connection, socket, stream)),
+        Ok(stream) => Some(Relay::new(names, connection, Faces::Client, socket, stream)),
         Err(error) => {
             tracing::debug!(?connection, %error, "the listener's node cannot be reached");
             reset(&socket);
@@ -118,7 +118,7 @@ pub(crate) async fn arrive(names: Names, connection: Connection, stream: MeshStr
     match connect(&connection).await {
         Ok(socket) => {
             keep_small(&socket);
-            dormant::spawn(Relay::new(names, connection, socket, stream));
+            dormant::spawn(Relay::new(names, connection, Faces::Server, socket, stream));
         }
         Err(error) => tracing::debug!(?connection, %error, "the listener refuses"),
     }
@@ -159,11 +159,17 @@ struct Relay {
 }
 
 impl Relay {
-    fn new(names: Names, connection: Connection, socket: TcpStream, stream: MeshStream) -> Relay {
+    fn new(
+        names: Names,
+        connection: Connection,
+        faces: Faces,
+        socket: TcpStream,
+        stream: MeshStream,
+    ) -> Relay {
         // Small replies must not wait for more. An urgent byte is not waited for unless it is among the others.
         let _ = socket.set_nodelay(true);
         let _ = sockopt::set_socket_oobinline(&socket, true);
-        let name = (stream.peer(), named_as(connection, sockets::canonical));
+        let name = (stream.peer(), named_as(connection, sockets::canonical), faces);
         let (reset, is_claimed, has_urged) = Default::default();
         let taking = Taking::new();
         let side = Arc::new(Side { names, name, socket, reset, is_claimed, has_urged, taking });
@@ -291,8 +297,8 @@ impl Drop for Side {
     }
 }
 
-fn key_of(names: &Names, (peer, Connection { server, client }): Name) -> u64 {
-    names.0.hasher.hash_one((peer.0, server, client))
+fn key_of(names: &Names, (peer, Connection { server, client }, faces): Name) -> u64 {
+    names.0.hasher.hash_one((peer.0, server, client, faces))
 }
 
 pub(crate) fn side_of(names: &Names, name: Name) -> Option<Arc<Side>> {
@@ -369,8 +375,9 @@ async fn send_all(
             Ok(Read::Urgent(byte)) => {
                 side.has_urged.store(true, Ordering::Relaxed);
                 sender.drained().await.map_err(|_| Failure::Peer)?;
-                let (peer, connection) = side.name;
-                let passed = Box::pin(side.names.ask(peer, NameCall::Urgent(connection, byte)));
+                let (peer, connection, faces) = side.name;
+                let call = NameCall::Urgent(connection, faces.other(), byte);
+                let passed = Box::pin(side.names.ask(peer, call));
                 passed.await.map_err(|_| Failure::Peer)?;
             }
             Ok(Read::End) if side.reset.has_come() => break io::ErrorKind::ConnectionReset.into(),
@@ -490,6 +497,6 @@ mod tests {
     #[test]
     fn an_idle_connection_is_small() {
         let bytes = size_of::<super::Relay>() + size_of::<super::Side>();
-        assert!(bytes <= 168, "{bytes} bytes");
+        assert!(bytes <= 176, "{bytes} bytes");
     }
 }

@@ -358,8 +358,8 @@ impl Names {
                 self.heed(news).await;
                 NameReply::Done
             }
-            NameCall::Urgent(connection, byte) => {
-                lead::pass_urgent(self, (from, connection), byte);
+            NameCall::Urgent(connection, faces, byte) => {
+                lead::pass_urgent(self, (from, connection, faces), byte);
                 NameReply::Done
             }
             NameCall::Reserve(port) => NameReply::Reserved(self.reserve(from, port).await),

@@ -10,7 +10,10 @@ use crate::sockets::canonical;
 use crate::{Names, is_local, lock};
 use dunix_ids::NodeId;
 use dunix_linux::socket_options::is_of_another_network;
-use dunix_wire::{names::Connection, processes::rehoming::FLUSHED_BYTES_MAX};
+use dunix_wire::{
+    names::{Connection, Faces},
+    processes::rehoming::FLUSHED_BYTES_MAX,
+};
 use std::{
     future::poll_fn,
     net::SocketAddr,
@@ -30,8 +33,16 @@ impl Names {
         let [own, peer] = ends.map(canonical);
         // A socket that stands for another machine may take any address.
         (is_local(own.ip()) && is_local(peer.ip())).then_some(())?;
-        let ways = [(own, peer), (peer, own)].map(|(server, client)| Connection { server, client });
-        let names = self.0.mesh.peers().into_iter().flat_map(|it| ways.map(|way| (it.node, way)));
+        let ways = [
+            (Connection { server: own, client: peer }, Faces::Client),
+            (Connection { server: peer, client: own }, Faces::Server),
+        ];
+        let names = self
+            .0
+            .mesh
+            .peers()
+            .into_iter()
+            .flat_map(|it| ways.map(|(way, faces)| (it.node, way, faces)));
         let side = names.filter_map(|name| side_of(self, name)).find(|side| {
             side.socket.local_addr().is_ok_and(|it| canonical(it) == own)
                 && side.socket.peer_addr().is_ok_and(|it| canonical(it) == peer)

@@ -6,7 +6,8 @@ mod support;
 use dunix_ids::NodeId;
 use dunix_names::{Kind, Names, Ports};
 use dunix_transport::{Mesh, keys};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use rustix::net::{SendFlags, send, sockopt};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::process::Command;
 use std::time::Duration;
 use support::{FABRIC, PATIENCE, Segment, config};
@@ -37,11 +38,44 @@ async fn start(segment: &Segment) -> (Vec<Runtime>, Vec<(Mesh, Names)>) {
     (runtimes, nodes)
 }
 
-/// A socket at a port of the calling thread's network.
-fn server_at(address: SocketAddr) -> UdpSocket {
+/// Gives the calling thread's network its loopback.
+fn raise_loopback() {
     let up = Command::new("ip").args(["link", "set", "lo", "up"]).status();
     assert!(up.expect("ip runs").success());
+}
+
+/// A socket at a port of that network.
+fn server_at(address: SocketAddr) -> UdpSocket {
+    raise_loopback();
     UdpSocket::bind(address).expect("it is free")
+}
+
+#[tokio::test]
+async fn an_urgent_byte_reaches_a_client_who_is_led_there_and_back() {
+    let segment = Segment::new(2);
+    let (runtimes, nodes) = start(&segment).await;
+    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 4711));
+    let listen = move || {
+        raise_loopback();
+        TcpListener::bind(address).expect("it is free")
+    };
+    let here = runtimes[0].spawn(async move { listen() }).await.expect("no panic");
+    let there = runtimes[1].spawn(async move { listen() }).await.expect("no panic");
+    let client = runtimes[0].spawn(async move { TcpStream::connect(address) }).await;
+    let client = client.expect("no panic").expect("connected");
+    for (from, listener, to) in [(0_usize, &here, NodeId(2)), (1, &there, NodeId(1))] {
+        let (names, copy) = (nodes[from].1.clone(), listener.try_clone().expect("a copy"));
+        let passed = runtimes[from].spawn(async move { names.pass(vec![copy.into()], to).await });
+        passed.await.expect("no panic").expect("passed");
+    }
+    let (server, _) = here.accept().expect("it is back");
+    sockopt::set_socket_oobinline(&client, true).expect("set");
+    client.set_read_timeout(Some(PATIENCE)).expect("set");
+    send(&server, b"!", SendFlags::OOB).expect("sent");
+    let received = client.peek(&mut [0; 9]);
+    drop(nodes);
+    runtimes.into_iter().for_each(Runtime::shutdown_background);
+    assert_eq!(received.ok(), Some(1));
 }
 
 #[tokio::test]
