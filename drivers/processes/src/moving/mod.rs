@@ -51,6 +51,7 @@ pub(crate) use memory::mappings::shared_areas_of;
 pub(crate) use memory::patterns::Patterns;
 pub(crate) use memory::smaps::Area;
 pub(crate) use parked::hall::Halls;
+pub(crate) use parked::syscalls;
 pub(crate) use process::arrive::{Arrival, Arriving};
 pub(crate) use process::donor::Donor;
 pub(crate) use process::freeze::Frozen;

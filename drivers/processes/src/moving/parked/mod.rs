@@ -6,4 +6,4 @@
 
 pub(super) mod hall;
 pub(super) mod script;
-pub(super) mod syscalls;
+pub(crate) mod syscalls;

@@ -1,28 +1,22 @@
 //! What an arriving process does by itself for its descriptors once it has them.
 
 use super::fdinfo;
+use crate::moving::syscalls::{CLOSE, DUP3, EPOLL_CTL, EPOLL_WAIT, FCNTL, IOCTL, TIMERFD_SETTIME};
 use dunix_wire::processes::image::{EpollDuplicate, EpollMember, Signalling, TimerState};
 use std::collections::{BTreeMap, BTreeSet};
 
-const CLOSE: u64 = 3;
-const DUP3: u64 = 292;
-const FCNTL: u64 = 72;
 const F_SETFD: u64 = 2;
 const F_SETOWN: u64 = 8;
 const F_SETSIG: u64 = 10;
 const FD_CLOEXEC: u64 = 1;
-const EPOLL_CTL: u64 = 233;
 const EPOLL_CTL_ADD: u64 = 1;
 const EPOLL_CTL_MOD: u64 = 3;
-const EPOLL_WAIT: u64 = 232;
 /// `EPOLLIN`, `EPOLLPRI` and `EPOLLOUT`.
 const ANY_EVENT: u32 = 0x7;
 /// `EPOLLERR` and `EPOLLHUP`, which only a member lacks that has had its one event (`EPOLLONESHOT`).
 pub(super) const ARMED: u32 = 0x18;
-pub(crate) const TIMERFD_SETTIME: u64 = 286;
 pub(crate) const TFD_TIMER_ABSTIME: u64 = 1;
 const TFD_TIMER_CANCEL_ON_SET: u32 = 2;
-const IOCTL: u64 = 16;
 const FIOASYNC: u64 = 0x5452;
 /// Sets how many expirations nobody has read.
 const TFD_IOC_SET_TICKS: u64 = 0x4008_5400;
