@@ -154,7 +154,7 @@ impl Call<'_> {
     }
 
     /// Has the description's home lock it; `None`: that is this node. Who has come there meanwhile begins anew: the host alone knows
-    /// nothing of other nodes' locks.
+    /// nothing of other nodes' locks. Not by [`remote::execute`], which leaves it to the host if it turns out to be here without a move.
     fn at_home(&self) -> Option<i64> {
         if !remote::takes(self.thread, nr::FLOCK, &self.args) {
             return None;
