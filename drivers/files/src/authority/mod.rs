@@ -21,6 +21,7 @@ mod following;
 mod lasting;
 mod names;
 mod ninep;
+mod outcome;
 mod quotas;
 mod serve;
 mod served;
@@ -32,6 +33,8 @@ pub use directory::steward;
 use directory::{Directory, Host};
 pub(crate) use door::{Admitted, Awaited};
 pub(crate) use following::HOST;
+use outcome::Verdict;
+pub(crate) use outcome::{Again, Effort, Fail, Outcome};
 pub use serve::{Backing, User, mark};
 pub(crate) use serve::{Census, Done, Fence, Serve, nearby};
 pub(crate) use served::Served;
@@ -51,11 +54,11 @@ use again::Torn;
 use dunix_ids::{Ino, NodeId, VolumeId};
 use dunix_volume::{
     Access, Answered, Changed, Content, Grant, Grants, Holders, Need, Streaks, Tree, Weight,
-    claims::Claim, tree::Record,
+    tree::Record,
 };
 use dunix_wire::files::{
-    Errno, FileAnswer, FileLease, FileReply, FileRequest, Kind, Lease, OWN_HANDLE, Once, OpenMode,
-    Opening, OwnFile, PAYLOAD_BYTES_MAX, Recall, Reclaim, Time,
+    Errno, FileReply, FileRequest, Kind, Lease, OWN_HANDLE, Once, OpenMode, OwnFile,
+    PAYLOAD_BYTES_MAX, Recall, Reclaim, Time,
 };
 use dunix_wire::quotas::Amount;
 use serde::{Deserialize, Serialize};
@@ -103,92 +106,6 @@ pub enum Earlier {
     /// It ended without a word. These nodes have files open still, and will [say so](crate::Files::recover).
     Crashed(Vec<NodeId>),
 }
-
-/// How much time an answer may take now.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Effort {
-    /// What memory and the host's caches have; else [`Fail::Deferred`], before anything is changed.
-    Prompt,
-    /// Whatever it takes.
-    Any,
-}
-
-/// Why there is no answer.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Fail {
-    Errno(Errno),
-    /// It would take too long; to be asked again with [`Effort::Any`].
-    Deferred,
-    /// A node has this directory to itself.
-    Delegated(Grant),
-}
-
-/// When a question is to be asked again.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Again {
-    /// Where it may take time, with [`Effort::Any`].
-    Elsewhere,
-    /// When a node has told what it did in a directory that it has to itself.
-    After(Grant),
-    /// When this file is everybody's again.
-    Without(Claim),
-    /// When other nodes have given up the leases that this breaks.
-    Unleased(Opening),
-    /// When other nodes have closed this file, of which the asker wants this lease.
-    Closed(Ino, FileLease),
-}
-
-impl From<Errno> for Fail {
-    fn from(errno: Errno) -> Fail {
-        Fail::Errno(errno)
-    }
-}
-
-/// An answer, and what must happen before it is given.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Outcome {
-    pub(crate) answer: FileAnswer,
-    pub(crate) payload: Vec<u8>,
-    /// To be acknowledged first, unless `at_once`.
-    pub(crate) recalls: Vec<(NodeId, Recall)>,
-    /// The asker's kernel holds pages locked until it has the answer: waiting for others, who may
-    /// wait for those pages, could go round in a circle.
-    pub(crate) at_once: bool,
-}
-
-impl Outcome {
-    pub(crate) fn of(reply: FileReply) -> Outcome {
-        let answer = FileAnswer::of(Ok(reply));
-        Outcome { answer, payload: Vec::new(), recalls: Vec::new(), at_once: false }
-    }
-
-    fn bytes(payload: Vec<u8>) -> Outcome {
-        Outcome { payload, ..Outcome::of(FileReply::Bytes) }
-    }
-
-    fn failed(errno: Errno) -> Outcome {
-        Outcome { answer: FileAnswer::of(Err(errno)), ..Outcome::of(FileReply::Done) }
-    }
-
-    fn recalling(mut self, recalls: impl IntoIterator<Item = (NodeId, Recall)>) -> Outcome {
-        self.recalls.extend(recalls);
-        self
-    }
-
-    fn displacing(mut self, ino: Ino) -> Outcome {
-        self.answer.displaced.get_or_insert_default().push(ino);
-        self
-    }
-
-    fn changing(mut self, ino: Ino, changed: Changed) -> Outcome {
-        self.recalls.extend(changed.recalls);
-        self.answer.drop_pages = changed.drop_own.then_some(ino);
-        self
-    }
-}
-
-/// A verb's result.
-type Verdict = Result<Outcome, Fail>;
 
 /// The authority of one volume.
 pub struct Authority {

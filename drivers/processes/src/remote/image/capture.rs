@@ -34,7 +34,6 @@ use rustix::net::{AddressFamily, SocketAddrAny, SocketType, getpeername, getsock
 use rustix::pipe::fcntl_getpipe_size;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
-use std::time::Duration;
 
 /// Why a process cannot be described.
 #[derive(Debug, thiserror::Error)]
@@ -68,12 +67,6 @@ pub(crate) enum Unmovable {
 /// of descriptors, and the numbers at which a process finds its start, begin there.
 const NUMBERS_END: i32 = dunix_guest_abi::doorbell::BOOT_FD;
 
-/// How often a process's pipes are looked at again while another one still has a read end in passing: a
-/// shell closes its own copies just after it forked.
-const LOOKS_MAX: u32 = 4;
-/// The first time; then twice as long each time.
-const LOOK_AGAIN_AFTER: Duration = Duration::from_micros(750);
-
 /// Why a process is described.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Reason {
@@ -106,7 +99,7 @@ pub(crate) struct Capture {
     /// Who on this node has what it has, looked up once.
     pub(super) holders: Option<Arc<Holders>>,
     /// How often they were looked up again.
-    looks: u32,
+    pub(super) looks: u32,
     held: Vec<Held>,
     /// Where they are in it: by their inodes, then in the [order](kcmp::order) of their descriptions.
     ordered: Vec<usize>,
@@ -519,45 +512,6 @@ impl Capture {
         self.all.iter().filter(is_other).any(|one| link(one.number).as_ref() == Some(&pipe))
     }
 
-    /// Whether nobody else reads the pipe, or has the socket. Who has just forked is given time to close his.
-    fn is_only_reader(&mut self, fd: &OwnedFd, stat: &Stat) -> bool {
-        loop {
-            match self.other_readers(fd, (stat.st_dev, stat.st_ino)) {
-                Readers::Nobody => return true,
-                Readers::Passing if self.looks < LOOKS_MAX => {}
-                _ => return false,
-            }
-            std::thread::sleep(LOOK_AGAIN_AFTER * (1 << self.looks));
-            self.looks += 1;
-            self.holders = None;
-        }
-    }
-
-    fn other_readers(&mut self, fd: &OwnedFd, file: (u64, u64)) -> Readers {
-        let (node, own) = (self.offer.node.clone(), self.host_pid);
-        // Before the processes are looked at and after: see `image/sharers.rs`.
-        let is_kept =
-            || node.homes.of_file(file).iter().any(|(_, end)| !only_writes_bytes(&end.original));
-        if is_kept() {
-            return Readers::Staying;
-        }
-        let link = path_of(fd.as_fd()).unwrap_or_default();
-        if host::link(own, "fd/0").as_ref() == Ok(&link) && can_read(own, 0) && self.parent_has(0) {
-            return Readers::Staying;
-        }
-        let (parent, holders) = (self.parent(), self.holders());
-        let Some(all) = holders.of_link(&link) else { return Readers::Passing };
-        let others = all.iter().filter(|(pid, number)| *pid != own && can_read(*pid, *number));
-        match others.map(|&(pid, number)| number == 0 || Some(pid) == parent && waits(pid)).max() {
-            Some(true) => Readers::Staying,
-            Some(false) => Readers::Passing,
-            None if is_kept() => Readers::Staying,
-            // Mostly a writer has ended.
-            None if holders.may_lack(&node, file) => Readers::Passing,
-            None => Readers::Nobody,
-        }
-    }
-
     fn describe_socket(
         &mut self,
         number: i32,
@@ -710,11 +664,6 @@ pub(crate) fn access(fd: BorrowedFd<'_>) -> OFlags {
     fcntl_getfl(fd).map_or(OFlags::RDWR, |flags| flags & OFlags::RWMODE)
 }
 
-/// Whether an end of a pipe neither reads nor writes packets.
-fn only_writes_bytes(end: &OwnedFd) -> bool {
-    fcntl_getfl(end).is_ok_and(|flags| flags & (OFlags::RWMODE | OFlags::DIRECT) == OFlags::WRONLY)
-}
-
 /// Whether a descriptor only stands for a file (`O_PATH`).
 pub(super) fn is_handle(fd: &OwnedFd) -> bool {
     fcntl_getfl(fd).is_ok_and(|flags| flags.contains(OFlags::PATH))
@@ -737,27 +686,6 @@ pub(crate) const LOCKED: &str = "a file that it has locked, which only this node
 pub(crate) fn path_of(fd: BorrowedFd<'_>) -> Result<Vec<u8>, Errno> {
     let link = format!("/proc/self/fd/{}", fd.as_raw_fd());
     Ok(rustix::fs::readlink(link, Vec::new())?.into_bytes())
-}
-
-/// Who can read a pipe or socket, beside the process that leaves.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Readers {
-    Nobody,
-    /// At another number than 0: perhaps about to be closed. Or it is not known.
-    Passing,
-    /// As its standard input, which nobody closes after a fork; a parent that waits; or at another node.
-    Staying,
-}
-
-/// Whether a process is in read(2) or futex(2), as who waits for a child's exec, output or end.
-fn waits(pid: u32) -> bool {
-    host::proc_text(pid, "syscall")
-        .is_ok_and(|call| matches!(call.split(' ').next(), Some("0" | "202")))
-}
-
-fn can_read(pid: u32, number: i32) -> bool {
-    let flags = fdinfo::flags(&fdinfo::of(pid, number).unwrap_or_default());
-    flags & OFlags::RWMODE.bits() != OFlags::WRONLY.bits()
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@
 //! - [`for_checkpoint`] - what a checkpoint holds, since it has no home
 //! - [`offer`] - what the home keeps until the other node has said yes
 //! - [`sharers`] - who else has an open file description
+//! - [`readers`] - who else reads a pipe or socket
 //! - [`fdinfo`] - `/proc/<pid>/fdinfo`, read
 //! - [`file_systems`] - which file system a file is of
 //! - [`epoll_sets`] - epoll sets that several processes share
@@ -23,6 +24,7 @@ pub(super) mod fixups;
 pub(super) mod for_checkpoint;
 pub(super) mod for_move;
 pub(super) mod offer;
+mod readers;
 pub(super) mod rebuild;
 pub(super) mod reclaim;
 pub(super) mod restore;
