@@ -9,6 +9,7 @@
 
 use crate::{
     host::{self, time},
+    lock,
     lower::Lower,
     objects::{self, Objects},
 };
@@ -18,7 +19,7 @@ use rustix::fs::Stat;
 use std::{
     fs::File,
     os::fd::AsRawFd,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError},
+    sync::{Arc, Mutex, MutexGuard, TryLockError},
 };
 
 /// What of the old data a change needs.
@@ -62,7 +63,7 @@ impl Body {
 
     /// Appends while nobody else does.
     pub(crate) fn append<T>(&self, write: impl FnOnce() -> T) -> T {
-        let _turn = self.appending.lock().unwrap_or_else(PoisonError::into_inner);
+        let _turn = lock(&self.appending);
         write()
     }
 
@@ -200,7 +201,7 @@ impl Body {
     }
 
     fn lock(&self) -> MutexGuard<'_, Place> {
-        self.place.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.place)
     }
 }
 

@@ -8,7 +8,7 @@
 //! file before it is acknowledged, so that it survives the daemon, however that ends; what was there at a [`Journal::sync`]
 //! survives the machine's end, and of the rest a beginning. Data are removed when nothing that leads to them can come back.
 
-use crate::host::io_errno;
+use crate::{host::io_errno, lock};
 use dunix_ids::Ino;
 use dunix_volume::tree::Record;
 use dunix_wire::files::Errno;
@@ -19,7 +19,7 @@ use std::{
     ops::{Range, RangeInclusive},
     os::unix::fs::FileExt,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
@@ -218,7 +218,7 @@ impl Journal {
     /// # Errors
     /// It is not, and may never be.
     pub(crate) fn sync(&self, sync_data: impl FnOnce(&[Ino])) -> Result<Vec<Ino>, Errno> {
-        let _syncing = self.syncing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _syncing = lock(&self.syncing);
         let mut state = self.lock();
         if let Some(errno) = state.failure {
             return Err(errno);
@@ -259,7 +259,7 @@ impl Journal {
         records: impl Iterator<Item = Record>,
         sync_data: impl FnOnce(&[Ino]),
     ) -> io::Result<()> {
-        let _syncing = self.syncing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _syncing = lock(&self.syncing);
         let successors = self.lock().successors.clone();
         sync_data(&successors);
         let fresh = State::begin(&self.directory, records)?;
@@ -271,7 +271,7 @@ impl Journal {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 }
 

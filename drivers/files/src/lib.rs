@@ -79,7 +79,7 @@ use serving::{Question, to_peer};
 use std::{
     io,
     path::PathBuf,
-    sync::{Arc, OnceLock, Weak},
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak},
     time::{Duration, Instant},
 };
 use succession::Standing;
@@ -670,6 +670,11 @@ impl Files {
             mount.tell_changes().await;
         }
     }
+}
+
+/// Locks, whoever panicked.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn shared(authority: Authority, me: NodeId, runtime: &Handle) -> Arc<Served> {

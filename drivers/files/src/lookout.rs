@@ -2,14 +2,14 @@
 //!
 //! Invariants: a directory is watched before it is listed, if it can be; no event is read under the lock, which look-ups need.
 
-use crate::following::News;
+use crate::{following::News, lock};
 use dunix_ids::Ino;
 use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
 use std::{
     collections::{BTreeSet, HashMap},
     mem::MaybeUninit,
     os::fd::{AsRawFd, OwnedFd},
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Mutex, MutexGuard},
 };
 
 /// The most watches, of which the machine's root has some thousands for each GiB of memory; and no more than a quarter of his.
@@ -130,7 +130,7 @@ impl Lookout {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 }
 

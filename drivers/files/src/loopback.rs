@@ -1,6 +1,6 @@
 //! A link between nodes of one process, for tests, measurements and mounts without a mesh.
 
-use crate::{Files, Link};
+use crate::{Files, Link, lock};
 use bytes::Bytes;
 use dunix_ids::NodeId;
 use dunix_transport::MeshError;
@@ -9,7 +9,7 @@ use std::{
     future::Future,
     pin::Pin,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc, Mutex,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -32,7 +32,7 @@ impl Loopback {
 
     /// Makes a node reachable, perhaps again; blocks until the authority knows what is open.
     pub fn join(&self, node: NodeId, files: Files) {
-        let mut nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut nodes = lock(&self.nodes);
         let both = |(&other, theirs): (_, &Files)| [theirs.node_back(node), files.node_back(other)];
         let tasks = nodes.iter().flat_map(both).flatten().collect();
         nodes.insert(node, files.clone());
@@ -42,7 +42,7 @@ impl Loopback {
 
     /// Takes a node away, as if its link were cut; blocks until all have dealt with that. Returns it.
     pub fn leave(&self, node: NodeId) -> Option<Files> {
-        let mut nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut nodes = lock(&self.nodes);
         let left = nodes.remove(&node)?;
         let both = |(&other, theirs): (_, &Files)| [theirs.node_gone(node), left.node_gone(other)];
         let tasks = nodes.iter().flat_map(both).collect();
@@ -58,7 +58,7 @@ impl Loopback {
     }
 
     fn node(&self, node: NodeId) -> Result<Files, MeshError> {
-        let nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
+        let nodes = lock(&self.nodes);
         nodes.get(&node).cloned().ok_or(MeshError::Unreachable(node))
     }
 }

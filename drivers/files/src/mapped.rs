@@ -30,6 +30,7 @@ use crate::{
     Files, RECALL_DEADLINE,
     authority::{Effort, Served},
     held::may_be_half_done,
+    lock,
     serving::asked_for_path,
 };
 use dunix_ids::{Ino, NodeId};
@@ -37,7 +38,7 @@ use dunix_wire::files::{FileAnswer, FileReply, FileRequest, OpenMode, Recall, Se
 use rustix::fs::FallocateFlags;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::{Duration, Instant},
 };
 use tokio::{
@@ -231,11 +232,11 @@ pub(crate) fn filled_by(request: &FileRequest) -> Option<Ino> {
 
 impl Fills {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Ino, Gate>> {
-        self.0.closed.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0.closed)
     }
 
     fn fetching(&self) -> MutexGuard<'_, Vec<(Ino, NodeId)>> {
-        self.0.fetching.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0.fetching)
     }
 
     fn close(&self, files: BTreeSet<Ino>) -> Closed {

@@ -32,6 +32,7 @@ use crate::{
     Files, Inner,
     delegated::Delegated,
     held::{Changed, Held, Kept, Leaving, name_of},
+    lock,
     mapped::cuts,
     once::Numbers,
     reporter::Reporter,
@@ -131,7 +132,7 @@ impl Mount {
 
     /// Returns what this node has to itself.
     pub(crate) fn delegated(&self) -> MutexGuard<'_, Delegated> {
-        self.delegated.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.delegated)
     }
 
     /// Does something to that, and sees to what follows from it.
@@ -338,7 +339,7 @@ impl Mount {
     }
 
     pub(crate) fn held(&self) -> MutexGuard<'_, Held> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.held)
     }
 
     /// Drops pages after a change of this node's own. Of a file that is being read only those that it `writes`, if that is known.

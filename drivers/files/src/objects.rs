@@ -4,7 +4,10 @@
 //! everything but data and their times; names, owners and modes are the tree's. Invariant: no object
 //! is shared by two inodes, and none is left from an earlier life of the volume.
 
-use crate::host::{errno, io_errno};
+use crate::{
+    host::{errno, io_errno},
+    lock,
+};
 use dunix_ids::Ino;
 use dunix_wire::files::{Errno, Statfs};
 use rustix::{
@@ -16,7 +19,7 @@ use std::{
     fs::File,
     io::{self, Read},
     path::{Path, PathBuf},
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Mutex, MutexGuard},
 };
 
 const SHARDS: u64 = 256;
@@ -120,7 +123,7 @@ impl Objects {
     }
 
     fn made(&self) -> MutexGuard<'_, BTreeSet<Ino>> {
-        self.made.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.made)
     }
 }
 

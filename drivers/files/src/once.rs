@@ -1,10 +1,11 @@
 //! Numbers for the changes that this node asks the authority for: if that ends before it has answered, its next life is asked again, and makes
 //! none twice.
 
+use crate::lock;
 use dunix_wire::files::{FileRequest, Once};
 use std::{
     collections::BTreeSet,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
 };
 
 /// The numbers of one mount.
@@ -36,7 +37,7 @@ impl Numbers {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

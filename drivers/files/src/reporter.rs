@@ -16,6 +16,7 @@
 use crate::{
     Files,
     held::{Held, Noted},
+    lock,
     mount::Mount,
     watches::SWEEP_AFTER,
 };
@@ -39,7 +40,7 @@ use std::{
     os::unix::ffi::OsStrExt,
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        Arc, Mutex, MutexGuard, Weak,
         atomic::{AtomicU32, Ordering},
         mpsc::{Receiver, SyncSender, TrySendError, sync_channel},
     },
@@ -143,20 +144,20 @@ impl Files {
 
 impl Reporter {
     fn now(&self) -> MutexGuard<'_, Option<News>> {
-        self.now.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.now)
     }
 
     /// While it is held nothing is reported.
     pub(crate) fn turn(&self) -> MutexGuard<'_, ()> {
-        self.turn.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.turn)
     }
 
     fn watched(&self) -> MutexGuard<'_, Watched> {
-        self.watched.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.watched)
     }
 
     fn queue(&self) -> MutexGuard<'_, Option<(SyncSender<Queued>, Instant)>> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.queue)
     }
 
     /// Has something wait for its turn. `start` is given a new queue if nobody receives from the last.

@@ -8,7 +8,7 @@
 //!
 //! Invariant: the store is read after the authority has answered and before the kernel is, so that to recalls it is an answer on its way.
 
-use crate::{Files, authority::Nearby, serving::Question, tasks::Tasks};
+use crate::{Files, authority::Nearby, lock, serving::Question, tasks::Tasks};
 use bytes::Bytes;
 use dunix_ids::{NodeId, VolumeId};
 use dunix_wire::files::{Engine, FileAnswer, FileReply, FileRequest, StraightRead, Whereabouts};
@@ -17,7 +17,7 @@ use std::{
     collections::BTreeMap,
     fs::File,
     os::unix::fs::FileExt,
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, OnceLock},
     time::{Duration, Instant},
 };
 use tokio::{sync::Semaphore, time::timeout};
@@ -41,7 +41,7 @@ pub(crate) struct Readers(Arc<Mutex<BTreeMap<VolumeId, Arc<Reader>>>>);
 
 impl Readers {
     pub(crate) fn lock(&self) -> MutexGuard<'_, BTreeMap<VolumeId, Arc<Reader>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 
@@ -143,7 +143,7 @@ impl Reader {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 }
 

@@ -10,6 +10,7 @@
 use crate::{
     Files, Link, REQUEST_DEADLINE,
     authority::{Backing, Served, nearby},
+    lock,
     mount::Mount,
     straight::{Reader, Readers},
     tasks::Tasks,
@@ -31,7 +32,7 @@ use std::{
     io,
     os::fd::OwnedFd,
     pin::Pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
@@ -151,7 +152,7 @@ impl Volumes {
             self.lock().insert(volume, Part { files: files.clone(), authority: Some(authority) });
         files.keep_up_by(move || {
             let all = all.upgrade()?;
-            let all = all.lock().unwrap_or_else(PoisonError::into_inner);
+            let all = lock(&all);
             let Part { files, authority } = all.get(&volume)?;
             (Arc::as_ptr(authority.as_ref()?) == served.as_ptr()).then(|| files.clone())
         });
@@ -167,7 +168,7 @@ impl Volumes {
             Err(error) => tracing::warn!(%error, "a shared directory is not read here"),
         }
         let directory = Arc::new(Mutex::new(directory));
-        self.ready.lock().unwrap_or_else(PoisonError::into_inner).insert(volume, directory);
+        lock(&self.ready).insert(volume, directory);
     }
 
     /// Serves a volume that another node has served. May block.
@@ -201,7 +202,7 @@ impl Volumes {
     }
 
     fn shared(&self, volume: VolumeId) -> Option<Arc<Mutex<OwnedFd>>> {
-        self.ready.lock().unwrap_or_else(PoisonError::into_inner).get(&volume).cloned()
+        lock(&self.ready).get(&volume).cloned()
     }
 
     fn files(&self, volume: VolumeId) -> Option<Files> {
@@ -275,7 +276,7 @@ impl Volumes {
     pub fn remove(&self, volume: VolumeId) {
         self.lock().remove(&volume);
         self.readers.lock().remove(&volume);
-        self.ready.lock().unwrap_or_else(PoisonError::into_inner).remove(&volume);
+        lock(&self.ready).remove(&volume);
     }
 
     /// Asks a volume's node how large it is and what is free.
@@ -346,7 +347,7 @@ impl Volumes {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<VolumeId, Part>> {
-        self.all.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.all)
     }
 }
 

@@ -10,6 +10,7 @@
 use crate::{
     Files,
     authority::{Again, Effort, Serve},
+    lock,
 };
 use dunix_guest_abi::tree;
 use dunix_ids::{Ino, NodeId};
@@ -20,7 +21,7 @@ use dunix_wire::files::{
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
     sync::{
-        Mutex, MutexGuard, PoisonError,
+        Mutex, MutexGuard,
         atomic::{AtomicBool, Ordering},
     },
 };
@@ -154,7 +155,7 @@ impl Table {
 
 impl Watches {
     fn lock(&self) -> MutexGuard<'_, Table> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.table)
     }
 
     /// What nodes are to hear of a request, if it succeeds.

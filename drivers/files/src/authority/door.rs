@@ -9,11 +9,11 @@
 //! a node for which the authority has waited a while: the longer, the likelier the call is to cause the next recall, or nodes that have each
 //! other recalled would keep the door open.
 
-use crate::{mapped::is_written_back, only_reads};
+use crate::{lock, mapped::is_written_back, only_reads};
 use dunix_ids::NodeId;
 use dunix_wire::files::{FileCall, FileRequest, unpack};
 use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::{Duration, Instant},
 };
 use tokio::sync::oneshot;
@@ -94,7 +94,7 @@ impl Door {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

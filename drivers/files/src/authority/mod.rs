@@ -45,6 +45,7 @@ use crate::{
     held::changes,
     host::now,
     journal::Journal,
+    lock,
     lookout::{Lookout, Suspect},
     lower::{Lower, LowerConfig},
     objects::Objects,
@@ -67,7 +68,7 @@ use std::{
     io,
     os::fd::OwnedFd,
     path::PathBuf,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::{Duration, Instant},
 };
 
@@ -219,7 +220,7 @@ impl Authority {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 
     /// Whether it serves the fabric's tree, and no [`View`].
@@ -276,7 +277,7 @@ impl Authority {
     }
 
     fn bodies(&self) -> MutexGuard<'_, HashMap<Ino, Arc<Body>>> {
-        self.bodies.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.bodies)
     }
 }
 
@@ -386,7 +387,7 @@ impl Serve for Authority {
     }
 
     fn follow(&self) -> (Vec<(NodeId, Recall)>, Option<Grant>) {
-        self.follow_lower(&mut self.suspects.lock().unwrap_or_else(PoisonError::into_inner))
+        self.follow_lower(&mut lock(&self.suspects))
     }
 
     fn left(&self) -> Vec<u8> {

@@ -9,7 +9,7 @@
 //! What is used is counted anew then. Invariant: a volume without quotas is not weighed.
 
 use super::{Again, Effort, Outcome, Serve, data::COPY_BYTES_MAX};
-use crate::held::changes;
+use crate::{held::changes, lock};
 use dunix_ids::{Ino, NodeId};
 use dunix_volume::{Ledger, Weight, ledger::Amounts};
 use dunix_wire::{
@@ -296,6 +296,6 @@ impl Quotas {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 }

@@ -10,6 +10,7 @@
 use super::{Again, Done, Effort, Outcome, Serve, door::Door, quotas::Quotas};
 use crate::{
     held::{changes, may_be_half_done},
+    lock,
     mapped::{data_of, is_written_back},
 };
 use dunix_ids::{Ino, NodeId};
@@ -19,7 +20,7 @@ use dunix_wire::files::{
     Recall, Room, Sighting,
 };
 use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::AtomicBool},
+    sync::{Arc, Mutex, MutexGuard, atomic::AtomicBool},
     time::{Duration, Instant},
 };
 use tokio::sync::Notify;
@@ -360,10 +361,6 @@ impl Served {
     pub(crate) fn claims(&self) -> MutexGuard<'_, Claims> {
         lock(&self.claims)
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -5,12 +5,12 @@
 //! the lock. When they last, that thread is left to finish its directory, and another does the rest.
 
 use super::Mount;
-use crate::host;
+use crate::{host, lock};
 use dunix_ids::Ino;
 use dunix_wire::files::{FileRequest, Recall};
 use std::{
     collections::VecDeque,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex},
     time::{Duration, Instant},
 };
 
@@ -140,10 +140,6 @@ impl Drop for Asked {
             all.swap_remove(index);
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -3,8 +3,9 @@
 //! Invariants: no more than one such thread is at it, and only one that would be relieved; other requests wait for slow work no more than a
 //! small share of the time.
 
+use crate::lock;
 use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::{Duration, Instant},
 };
 
@@ -35,7 +36,7 @@ impl Haste {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.from.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.from)
     }
 }
 

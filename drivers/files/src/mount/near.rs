@@ -7,13 +7,11 @@ use super::{Mount, errand::Errand};
 use crate::{
     Files,
     authority::{Admitted, Served},
+    lock,
     succession::ASK_AGAIN,
 };
 use dunix_wire::files::{FileAnswer, FileRequest};
-use std::{
-    sync::{Arc, PoisonError},
-    time::Instant,
-};
+use std::{sync::Arc, time::Instant};
 
 /// A request that has come through the door.
 pub(super) struct Visit {
@@ -27,12 +25,11 @@ pub(super) struct Visit {
 impl Mount {
     /// Says which part of this node serves, before the first request; `None` when that has resigned.
     pub(crate) fn set_near(&self, part: Option<&Files>) {
-        *self.near.lock().unwrap_or_else(PoisonError::into_inner) =
-            part.map(|part| Arc::downgrade(&part.0)).unwrap_or_default();
+        *lock(&self.near) = part.map(|part| Arc::downgrade(&part.0)).unwrap_or_default();
     }
 
     pub(super) fn near(&self) -> Option<Files> {
-        self.near.lock().unwrap_or_else(PoisonError::into_inner).upgrade().map(Files)
+        lock(&self.near).upgrade().map(Files)
     }
 }
 

@@ -2,10 +2,11 @@
 //!
 //! Owns: who waits for whom. Refuses: the answers; who has waited is treated as if he had come later.
 
+use crate::lock;
 use dunix_ids::Ino;
 use std::{
     collections::{HashMap, hash_map::Entry},
-    sync::{Mutex, PoisonError},
+    sync::Mutex,
     time::Duration,
 };
 use tokio::sync::watch;
@@ -21,7 +22,7 @@ impl Openers {
     /// Gives the first what he is to drop when he has his answer. The others wait for that.
     pub(super) async fn lead_or_wait(&self, ino: Ino) -> Option<watch::Sender<()>> {
         let mut first = {
-            let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut all = lock(&self.0);
             all.retain(|_, first| first.has_changed().is_ok());
             match all.entry(ino) {
                 Entry::Occupied(first) => first.get().clone(),

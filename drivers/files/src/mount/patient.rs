@@ -3,11 +3,11 @@
 //! Invariant: each is answered once, by the authority or after [`REQUEST_DEADLINE`] with `EIO`.
 
 use super::{Mount, errand::Errand};
-use crate::{REQUEST_DEADLINE, held::Changed};
+use crate::{REQUEST_DEADLINE, held::Changed, lock};
 use dunix_wire::files::{Errno, FileAnswer, FileReply};
 use std::{
     collections::BTreeMap,
-    sync::{Arc, MutexGuard, PoisonError},
+    sync::{Arc, MutexGuard},
     time::{Duration, Instant},
 };
 
@@ -91,6 +91,6 @@ impl Mount {
     }
 
     fn patient(&self) -> MutexGuard<'_, Patient> {
-        self.patient.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.patient)
     }
 }

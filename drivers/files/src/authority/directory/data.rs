@@ -7,11 +7,12 @@ use crate::{
         access_of,
         data::{COPY_BYTES_MAX, write_back, written_at},
     },
+    lock,
 };
 use dunix_ids::{Ino, NodeId};
 use dunix_volume::Access;
 use dunix_wire::files::{Errno, FileReply, Kind, OpenMode, PAYLOAD_BYTES_MAX, Recall};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 impl<S: Store> State<S> {
     /// Notes an open.
@@ -151,7 +152,7 @@ impl<S: Store> Ask<'_, S> {
             let turn =
                 self.directory.state().open.get(&ino).map(|open| Arc::clone(&open.appending));
             let turn = turn.unwrap_or_default();
-            let _turn = turn.lock().unwrap_or_else(PoisonError::into_inner);
+            let _turn = lock(&turn);
             (S::length(&file)?.unwrap_or(offset), write(data)?)
         } else if from_cache && let Some(size) = S::length(&file)? {
             (offset, write_back(size, offset, data, write)?)

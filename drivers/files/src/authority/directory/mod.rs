@@ -31,7 +31,7 @@ pub(crate) use store::{At, Listed, New, Store, harmless, own};
 pub(crate) use whereabouts::Nearby;
 
 use super::{Again, Census, Done, Effort, Fail, Fence, Handle, Outcome, Serve, Verdict};
-use crate::{following::News, host::io_error};
+use crate::{following::News, host::io_error, lock};
 use dunix_ids::{Ino, NodeId, VolumeId};
 use dunix_volume::{Access, Changed, Holders, Places, Weight};
 use dunix_wire::files::{
@@ -163,7 +163,7 @@ impl<S: Store> Directory<S> {
     }
 
     fn state(&self) -> MutexGuard<'_, State<S>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 
     /// The store, for one change. Nothing that may wait is to come between the two.

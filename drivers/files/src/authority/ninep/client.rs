@@ -12,8 +12,8 @@ use super::wire::{
     Dialect, Fields, HEADER_BYTES, NO_FID, NO_TAG, Question, RERROR, RLERROR, TATTACH, TCLUNK,
     TFLUSH, TVERSION, errno_numbered, errno_of,
 };
-use crate::authority::User;
 use crate::host::io_error;
+use crate::{authority::User, lock};
 use dunix_wire::files::{Errno, PAYLOAD_BYTES_MAX};
 use std::{
     collections::BTreeMap,
@@ -21,7 +21,7 @@ use std::{
     net::Shutdown,
     os::{fd::OwnedFd, unix::net::UnixStream},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        Arc, Mutex, MutexGuard, Weak,
         atomic::{AtomicUsize, Ordering},
         mpsc::{RecvTimeoutError, SyncSender, sync_channel},
     },
@@ -191,7 +191,7 @@ impl Client {
         let connection = &self.0;
         let tag = connection.pending().take_tag(question.kind, waiting)?;
         let message = question.with_tag(tag);
-        let sending = connection.sending.lock().unwrap_or_else(PoisonError::into_inner);
+        let sending = lock(&connection.sending);
         let sent = (&connection.socket).write_all(&message);
         drop(sending);
         sent.map(|()| tag).map_err(|error| {
@@ -252,7 +252,7 @@ impl Pending {
 
 impl Connection {
     fn pending(&self) -> MutexGuard<'_, Pending> {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.pending)
     }
 
     fn hear(&self, tag: u16, answer: Answer) -> io::Result<()> {

@@ -6,16 +6,19 @@ use super::wire::{
     TXATTRCREATE, TXATTRWALK,
 };
 use super::{Told, client::Fid};
-use crate::authority::{
-    Effort, Fail,
-    directory::{At, Listed, New, Store, harmless, own},
+use crate::{
+    authority::{
+        Effort, Fail,
+        directory::{At, Listed, New, Store, harmless, own},
+    },
+    lock,
 };
 use dunix_ids::Ino;
 use dunix_volume::HostId;
 use dunix_wire::files::{
     Attr, Errno, Kind, RenameMode, SetAttr, SetTime, Statfs, Time, XATTR_BYTES_MAX,
 };
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 /// All but times of birth and versions.
 const BASIC_ATTRIBUTES: u64 = 0x7ff;
@@ -51,7 +54,7 @@ pub(crate) struct Found {
 
 impl Found {
     fn last(&self) -> MutexGuard<'_, Option<Attr>> {
-        self.last.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.last)
     }
 }
 
@@ -378,7 +381,7 @@ impl Store for Server {
 
 impl Server {
     fn made(&self) -> MutexGuard<'_, Option<(HostId, Fid)>> {
-        self.made.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.made)
     }
 
     /// Makes a name. Returns the open file, if it is a plain one.

@@ -14,11 +14,12 @@ use crate::{
         directory::{At, Listed, New, Store},
     },
     host::now,
+    lock,
 };
 use dunix_ids::Ino;
 use dunix_volume::HostId;
 use dunix_wire::files::{Attr, Errno, Kind, RenameMode, SetAttr, SetTime, Statfs, Time};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 const OREAD: u8 = 0;
 const OWRITE: u8 = 1;
@@ -183,8 +184,7 @@ impl Store for Server {
         let create = Question::new(TCREATE).u32(made.number).text(name);
         made.client().ask(create.u32(kind | new.mode & PERMISSIONS).bytes(&[mode]))?;
         let found = self.child(dir, name)?;
-        *self.made.lock().unwrap_or_else(PoisonError::into_inner) =
-            (kind == 0).then_some((found.entry.id, made));
+        *lock(&self.made) = (kind == 0).then_some((found.entry.id, made));
         Ok(found)
     }
 
@@ -230,7 +230,7 @@ impl Store for Server {
     }
 
     fn open(&self, file: &Found, writes: bool) -> Result<Found, Errno> {
-        let made = self.made.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let made = lock(&self.made).take();
         let data = match made {
             Some((id, made)) if id == file.entry.id => made,
             // Files that take commands cannot be read.
