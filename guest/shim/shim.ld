@@ -24,7 +24,7 @@ SECTIONS
     *(.text.*5guest11write_bytes* .text.*5guest5fetch* .text.*4fast6is_hot* .text.*5quick4rule* .text.*5arena7slot_of* .text.*12tail_of_trap*)
     /* From there to an exec: within the second. */
     *(.text.*dunix_shim5guest* .text.*dunix_shim7process* .text.*dunix_shim8children* .text.*dunix_shim8siblings* .text.*dunix_shim4fast* .text.*dunix_shim4host*)
-    *(.text.*6signal6action* .text.*dunix_shim8doorbell* .text.*5calls5quick* .text.*9call_once* .text.*5calls4task4exec* .text.*5calls2fs4path8for_exec* .text.*17forbids_executing* .text.*17has_guests_filter*)
+    *(.text.*6signal6action* .text.*dunix_shim8doorbell* .text.*5calls5quick* .text.*9call_once* .text.*5calls4task4exec* .text.*5calls2fs4path8for_exec* .text.*17forbids_executing* .text.*13may_be_marked* .text.*17has_guests_filter*)
     *(.text.*9proc_path14own_descriptor* .text.*9proc_path5parse* .text.*dunix_shim4load* .text.*core3elf* .text.*dunix_shim7restart*)
     *(.text.*4copy7between* .text.*6remote5takes* .text.*11has_settled* .text.*9RemoteFds8may_have* .text.*6socket11is_question* .text.*6socket14ask_connection*)
     /* From an exec to the program's own code. */

@@ -66,11 +66,27 @@ fn install_wide() -> Result<(), Errno> {
     Ok(())
 }
 
+/// The image began without a filter of the guest's, and nobody in its memory was [marked](mark) since.
+static IS_UNMARKED: AtomicBool = AtomicBool::new(false);
+
+/// As [`has_guests_filter`], while an image starts: notes the answer for [`may_be_marked`].
+pub(crate) fn find_guests_filter() -> bool {
+    let is_there = has_guests_filter();
+    IS_UNMARKED.store(!is_there, Ordering::Relaxed);
+    is_there
+}
+
+/// Whether the calling thread, or one that it descends from, may have called [`mark`]. Mostly the kernel need not be asked.
+pub(crate) fn may_be_marked() -> bool {
+    !IS_UNMARKED.load(Ordering::Relaxed) && has_guests_filter()
+}
+
 /// Sees to it that the caller has a filter which counts as the guest's: with one he stays on his node, with all that he starts.
 ///
 /// # Errors
 /// What seccomp(2) reports.
 pub(crate) fn mark(process: &Process) -> Result<(), Errno> {
+    IS_UNMARKED.store(false, Ordering::Relaxed);
     // Later it could not be given to all threads.
     if has_daemon() {
         widen(process)?;

@@ -220,6 +220,18 @@ fn barriers_are_registered_before_the_second_thread() {
 }
 
 #[test]
+fn an_exec_does_not_ask_for_a_filter_again() {
+    if !has("strace") {
+        return;
+    }
+    let shim = shim().display().to_string();
+    let found = native(&["/usr/bin/env", "strace", &shim, "/usr/bin/env", "/bin/true"]);
+    let told = String::from_utf8_lossy(&found.stderr);
+    // `GUEST_PROBE`: once by the shim that executes the first program, and as each of the two starts.
+    assert_eq!(told.matches("syscall_0x4d57(").count(), 3, "{told}");
+}
+
+#[test]
 fn sites_that_are_not_rewritten_lose_nothing_either() {
     for name in ["sites", "storm", "handlers", "blocks", "restart"] {
         if let Some(program) = checker(name) {

@@ -37,7 +37,7 @@ static IS_ON: AtomicBool = AtomicBool::new(false);
 
 /// Lets sites be rewritten from now on, unless a filter of the guest's is to see all calls, or no text may be written.
 pub(crate) fn start() {
-    if crate::filter::has_guests_filter() || host::setting(ASK_DENIES_WRITE_EXECUTE) > 0 {
+    if crate::filter::find_guests_filter() || host::setting(ASK_DENIES_WRITE_EXECUTE) > 0 {
         return;
     }
     IS_ON.store(true, Ordering::Relaxed);

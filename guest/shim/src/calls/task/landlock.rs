@@ -42,7 +42,7 @@ pub(crate) fn restrict_self(thread: &Thread, args: [u64; 6]) -> Answer {
 /// before they look at its arguments.
 pub(super) fn forbids_executing(fd: i32) -> bool {
     const NOWHERE: u64 = u64::MAX;
-    if !filter::has_guests_filter() {
+    if !filter::may_be_marked() {
         return false;
     }
     let args = [host::fd_arg(fd), c"".as_ptr() as u64, NOWHERE, 0, host::AT_EMPTY_PATH, 0];
