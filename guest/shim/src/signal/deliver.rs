@@ -21,7 +21,7 @@ pub(crate) fn to_guest(thread: &Thread, context: &mut Context, info: &SigInfo) {
     if is_forced(info) && veil::of(thread).has(number) {
         return by_default(context, info);
     }
-    overrun::note_signal(info);
+    overrun::note_signal(thread, info);
     let action = take_action(thread, number);
     match action.handler {
         host::SIG_DFL => by_default(context, info),

@@ -156,7 +156,7 @@ pub(crate) fn rt_sigtimedwait(thread: &Thread, context: &Context, args: [u64; 6]
             thread.note(noted);
         }
     }
-    overrun::note_signal(&info);
+    overrun::note_signal(thread, &info);
     if result > 0 && args[1] != 0 {
         super::restore_code(&mut info);
         info = super::with_sender(&info).unwrap_or(info);

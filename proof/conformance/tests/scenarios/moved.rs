@@ -344,6 +344,12 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("memory_passes_for_no_other_program", |lab| odd(lab, "forged_program")),
     Scenario::new("programs_are_copied_once", |lab| odd(lab, "returning_program")),
     Scenario::new("timers_keep_their_overruns", |lab| odd(lab, "overruns")),
+    Scenario::new("timers_outlast_those_of_a_vfork", |lab| {
+        same(lab, include_str!("vforked.py"), "timers")
+    }),
+    Scenario::new("leases_outlast_those_of_a_vfork", |lab| {
+        same(lab, include_str!("vforked.py"), "leases")
+    }),
     Scenario::new("all_threads_use_what_one_is_given", |lab| odd(lab, "given_to_thread")),
     Scenario::new("a_filter_holds_for_who_is_given_a_descriptor", |lab| {
         odd(lab, "given_to_sandbox")

@@ -40,7 +40,7 @@ pub(crate) fn read(thread: &Thread, context: &Context, number: u64, args: [u64; 
     let (buffers, bytes) = (Buffers { number, args }, bytes.cast_unsigned());
     let rewritten = fanotify::are_events(&buffers).and_then(|are_events| match are_events {
         true => fanotify::rewrite(thread, &buffers, bytes),
-        false => signalfd::rewrite(&buffers, bytes),
+        false => signalfd::rewrite(thread, &buffers, bytes),
     });
     rewritten.map(|()| bytes).into()
 }

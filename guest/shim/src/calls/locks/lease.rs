@@ -60,7 +60,10 @@ fn set_here(thread: &Thread, fd: i32, kind: u64) -> Result<u64, Errno> {
         // The kernel would keep one that was this process before it moved.
         fcntl(fd, F_SETOWN, u64::from(host::getpid()))?;
     }
-    HOLDER.store(thread.process().pid(), Ordering::Relaxed);
+    // Such a child does not move, and the note is its parent's.
+    if !thread.is_vfork_child.get() {
+        HOLDER.store(thread.process().pid(), Ordering::Relaxed);
+    }
     match tell(fd, kind) {
         // Other nodes break more than they need to if they do not hear that it is less now.
         Err(error) if before != F_WRLCK => {

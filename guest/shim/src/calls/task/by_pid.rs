@@ -221,7 +221,7 @@ fn timer_create(thread: &Thread, mut args: [u64; 6]) -> Result<u64, Errno> {
     let result = unsafe { host::call(nr::TIMER_CREATE, args) }?;
     let timer = guest::read::<u32>(GuestAddr(args[2]))?;
     // Its parent may have had one of this number.
-    overrun::note(timer, 0);
+    overrun::note(thread, timer, 0);
     cpu_timer::note(thread, timer, clock);
     Ok(result)
 }

@@ -34,11 +34,11 @@ pub(crate) fn open(thread: &Thread, number: u64, args: [u64; 6]) -> Result<u64, 
 }
 
 /// Restores the records in so many bytes that a call has read.
-pub(crate) fn rewrite(buffers: &Buffers, bytes: u64) -> Result<(), Errno> {
+pub(crate) fn rewrite(thread: &Thread, buffers: &Buffers, bytes: u64) -> Result<(), Errno> {
     for at in (0..bytes / INFO_BYTES).map(|index| index * INFO_BYTES) {
         let words = buffers.read::<WORDS>(at)?;
         if words[CODE].cast_signed() == overrun::SI_TIMER {
-            overrun::note(words[TIMER], words[OVERRUN]);
+            overrun::note(thread, words[TIMER], words[OVERRUN]);
         }
         buffers.write(at, restored(words))?;
     }

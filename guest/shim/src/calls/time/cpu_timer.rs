@@ -1,4 +1,5 @@
 //! timer_settime(2) with an instant of CPU time: the guest's clock is ahead of this kernel's by what [other nodes have counted](cpu_time).
+//! A child in its parent's memory has been at no other node, and the notes are the parent's.
 
 use super::cpu_time;
 use super::timed::TIMER_ABSTIME;
@@ -19,7 +20,7 @@ static CLOCKS: [AtomicU64; TIMERS_MAX] = [const { AtomicU64::new(0) }; TIMERS_MA
 
 /// Notes a new timer of any clock: the parent may have had one of this number.
 pub(crate) fn note(thread: &Thread, timer: u32, clock: u32) {
-    if cpu_time::is_one(clock) || clock_of(timer).is_some() {
+    if !thread.is_vfork_child.get() && (cpu_time::is_one(clock) || clock_of(timer).is_some()) {
         let clock = cpu_time::numbered(thread, clock, || thread.tid.get()).unwrap_or(clock);
         place_of(timer).store(u64::from(timer) | (u64::from(clock) << 32), Relaxed);
     }
@@ -27,7 +28,7 @@ pub(crate) fn note(thread: &Thread, timer: u32, clock: u32) {
 
 /// The `struct itimerspec` that the kernel is to get in place of the guest's, if it needs another.
 pub(super) fn setting(thread: &Thread, [timer, flags, at, ..]: [u64; 6]) -> Option<[i64; 4]> {
-    if flags & TIMER_ABSTIME == 0 {
+    if flags & TIMER_ABSTIME == 0 || thread.is_vfork_child.get() {
         return None;
     }
     let clock = clock_of(host::uint_arg(timer))?;

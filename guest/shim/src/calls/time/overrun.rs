@@ -1,5 +1,5 @@
 //! timer_getoverrun(2). A move sets each timer anew, whereby the kernel forgets the count of its last signal, and no call gives that back. So it
-//! is noted here when the guest takes the signal.
+//! is noted here when the guest takes the signal. A child in its parent's memory does not move, and the notes are the parent's.
 
 use super::cpu_timer;
 use crate::arch::frame::SigInfo;
@@ -27,22 +27,22 @@ pub(crate) fn handle(thread: &Thread, number: u64, mut args: [u64; 6]) -> Result
     // SAFETY: the guest's own call, its setting perhaps in the shim's memory; it does not wait.
     let result = unsafe { host::call(number, args) }?;
     if number == nr::TIMER_SETTIME {
-        note(timer, 0);
+        note(thread, timer, 0);
         return Ok(result);
     }
-    Ok(if result == 0 { count_of(timer) } else { result })
+    Ok(if result == 0 && !thread.is_vfork_child.get() { count_of(timer) } else { result })
 }
 
 /// Notes a signal that the guest takes, if it is a timer's.
-pub(crate) fn note_signal(info: &SigInfo) {
+pub(crate) fn note_signal(thread: &Thread, info: &SigInfo) {
     if info.code == SI_TIMER {
-        note(host::uint_arg(info.fields[0]), host::uint_arg(info.fields[0] >> 32));
+        note(thread, host::uint_arg(info.fields[0]), host::uint_arg(info.fields[0] >> 32));
     }
 }
 
 /// Notes what the kernel would say of a timer from now on.
-pub(crate) fn note(timer: u32, count: u32) {
-    if count_of(timer) != u64::from(count) {
+pub(crate) fn note(thread: &Thread, timer: u32, count: u32) {
+    if !thread.is_vfork_child.get() && count_of(timer) != u64::from(count) {
         place_of(timer).store(u64::from(timer) | (u64::from(count) << 32), Relaxed);
     }
 }
