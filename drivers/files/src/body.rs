@@ -143,15 +143,10 @@ impl Body {
 
     /// Sets those of the object's times that are given; without an object those of the tree count.
     pub(crate) fn set_times(&self, stores: Stores<'_>, atime: Option<Time>, mtime: Option<Time>) {
-        let file = match &*self.lock() {
-            Place::Lower { .. } => None,
-            Place::Object { file: Some(file) } => Some(Arc::clone(file)),
-            Place::Object { file: None } => {
-                stores.objects.open(self.ino).ok().flatten().map(Arc::new)
-            }
-        };
-        if let Some(file) = file {
-            set_times(&file, atime, mtime);
+        match &*self.lock() {
+            Place::Lower { .. } => {}
+            Place::Object { file: Some(file) } => set_times(file, atime, mtime),
+            Place::Object { file: None } => stores.objects.set_times(self.ino, atime, mtime),
         }
     }
 

@@ -76,12 +76,15 @@ pub(crate) fn set_times(
     atime: Option<Time>,
     mtime: Option<Time>,
 ) -> Result<(), Errno> {
+    rustix::fs::futimens(file, &timestamps(atime, mtime)).map_err(errno)
+}
+
+pub(crate) fn timestamps(atime: Option<Time>, mtime: Option<Time>) -> Timestamps {
     let spec = |time: Option<Time>| match time {
         Some(Time { secs, nanos }) => Timespec { tv_sec: secs, tv_nsec: nanos.into() },
         None => Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT },
     };
-    let times = Timestamps { last_access: spec(atime), last_modification: spec(mtime) };
-    rustix::fs::futimens(file, &times).map_err(errno)
+    Timestamps { last_access: spec(atime), last_modification: spec(mtime) }
 }
 
 pub(crate) fn io_error(Errno(raw): Errno) -> std::io::Error {

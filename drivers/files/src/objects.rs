@@ -5,11 +5,11 @@
 //! is shared by two inodes, and none is left from an earlier life of the volume.
 
 use crate::{
-    host::{errno, io_errno},
+    host::{errno, io_errno, timestamps},
     lock,
 };
 use dunix_ids::Ino;
-use dunix_wire::files::{Errno, Statfs};
+use dunix_wire::files::{Errno, Statfs, Time};
 use rustix::{
     fd::{AsFd, OwnedFd},
     fs::{AtFlags, Mode, OFlags, SeekFrom, Stat, seek},
@@ -90,6 +90,18 @@ impl Objects {
         rustix::fs::statat(&self.root, name(ino), AtFlags::SYMLINK_NOFOLLOW).ok()
     }
 
+    /// Sets those times of an object that are given, if there is one. Needs no descriptor.
+    pub(crate) fn set_times(&self, ino: Ino, atime: Option<Time>, mtime: Option<Time>) {
+        if !self.made().contains(&ino) {
+            return;
+        }
+        let times = timestamps(atime, mtime);
+        match rustix::fs::utimensat(&self.root, name(ino), &times, AtFlags::SYMLINK_NOFOLLOW) {
+            Ok(()) | Err(rustix::io::Errno::NOENT) => {}
+            Err(errno) => tracing::warn!(?errno, "an object's times cannot be set"),
+        }
+    }
+
     /// Removes the object of a file that is no more; that it had none is no error.
     pub(crate) fn remove(&self, ino: Ino) {
         if !self.made().remove(&ino) {
@@ -110,11 +122,18 @@ impl Objects {
         /// More are sooner done with all else.
         const SINGLY_MAX: usize = 32;
         if files.len() > SINGLY_MAX {
-            let _ = self.sync();
+            let _ = rustix::fs::syncfs(&self.root);
             return;
         }
-        for object in files.iter().filter_map(|ino| self.open(*ino).ok()?) {
-            let _ = object.sync_data();
+        for ino in files {
+            let Ok(object) = self.open(*ino) else {
+                // This needs no descriptor.
+                let _ = rustix::fs::syncfs(&self.root);
+                return;
+            };
+            if let Some(object) = object {
+                let _ = object.sync_data();
+            }
         }
     }
 
@@ -234,5 +253,17 @@ mod tests {
         let copied = to.metadata().unwrap();
         assert_eq!(copied.len(), 64 * MEBI);
         assert!(copied.blocks() * 512 < 16 * MEBI, "{} blocks", copied.blocks());
+    }
+
+    #[test]
+    fn times_are_set_without_a_descriptor() {
+        dunix_linux::shortage::with_free_descriptors(16, || {
+            let place = tempfile::tempdir().unwrap();
+            let objects = Objects::open_store(place.path(), |_| false).unwrap();
+            objects.create(Ino(7)).unwrap();
+            let _taken: Vec<_> = std::iter::from_fn(|| File::open("/dev/null").ok()).collect();
+            objects.set_times(Ino(7), None, Some(Time { secs: 5, nanos: 0 }));
+            assert_eq!(objects.stat(Ino(7)).unwrap().st_mtime, 5);
+        });
     }
 }

@@ -474,7 +474,7 @@ impl<S: Store> Ask<'_, S> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dunix_wire::files::{Caller, Name, OpenMode};
+    use dunix_wire::files::{Caller, Name, OpenMode, RenameMode};
     use std::fs;
 
     #[test]
@@ -506,5 +506,33 @@ mod tests {
             assert_eq!(outcome.answer.result, Err(Errno::EIO), "{change:?}");
         }
         assert_eq!(fs::read(place.path().join("f")).unwrap(), b"old");
+    }
+
+    #[test]
+    fn no_file_is_replaced_unseen() {
+        dunix_linux::shortage::with_free_descriptors(32, || {
+            let place = tempfile::tempdir().unwrap();
+            for name in ["a", "b"] {
+                fs::write(place.path().join(name), name).unwrap();
+            }
+            let root = std::os::fd::OwnedFd::from(fs::File::open(place.path()).unwrap());
+            let directory = Directory::serve(VolumeId(7), Host::new(root)).unwrap();
+            let (from, parent, new_name) = (NodeId(2), Ino::ROOT, Name("b".into()));
+            let replaced = directory.look_up(from, parent, &new_name).unwrap().ino;
+            let (name, mode) = (Name("a".into()), RenameMode::Replace);
+            let rename =
+                FileRequest::Rename { parent, name, new_parent: parent, new_name, mode, by: None };
+            let mut taken: Vec<_> =
+                std::iter::from_fn(|| fs::File::open("/dev/null").ok()).collect();
+            // With as few descriptors as will do.
+            let answer = loop {
+                let outcome = directory.answer(from, &rename, &[], Effort::Any).expect("an answer");
+                if outcome.answer.result.is_ok() {
+                    break outcome.answer;
+                }
+                drop(taken.pop().unwrap());
+            };
+            assert!(answer.displaced.iter().flatten().any(|ino| *ino == replaced));
+        });
     }
 }

@@ -289,7 +289,11 @@ impl<S: Store> Ask<'_, S> {
         let _names = self.directory.changing_names();
         let (old_dir, new_dir) = (self.directory.folder(from.0)?, self.directory.folder(to.0)?);
         let store = &self.directory.store;
-        let (moved, other) = (store.child(&old_dir, from.1)?, store.child(&new_dir, to.1).ok());
+        let moved = store.child(&old_dir, from.1)?;
+        let other = match store.child(&new_dir, to.1) {
+            Err(Errno::ENOENT) => None,
+            other => Some(other?),
+        };
         owners::check_sticky(by, || store.attr(&old_dir), || store.attr(&moved))?;
         if let Some(other) = other.as_ref().filter(|_| mode != RenameMode::NoReplace) {
             owners::check_sticky(by, || store.attr(&new_dir), || store.attr(other))?;
