@@ -7,7 +7,7 @@ use crate::{Errno, Result, check};
 use libc::{IPPROTO_IP, IPPROTO_IPV6, IPPROTO_TCP, IPPROTO_UDP, SOL_SOCKET};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with, sockopt};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
-use std::sync::LazyLock;
+use std::sync::{LazyLock, OnceLock};
 use std::time::Duration;
 
 /// An option's level, its name and its value, as setsockopt(2) takes them.
@@ -150,14 +150,27 @@ pub fn has_filter(socket: BorrowedFd<'_>) -> bool {
 /// Whether a socket was made in another network namespace than this process's. Before Linux 5.14 that is not known: it is not.
 #[must_use]
 pub fn is_of_another_network(socket: BorrowedFd<'_>) -> bool {
+    try_is_of_another_network(socket) == Ok(true)
+}
+
+/// The same where rights depend on it.
+///
+/// # Errors
+/// Those of socket(2), until this process's network is known.
+pub fn try_is_of_another_network(socket: BorrowedFd<'_>) -> Result<bool> {
     fn network(socket: BorrowedFd<'_>) -> Option<Vec<u8>> {
         get(socket, SOL_SOCKET, libc::SO_NETNS_COOKIE).ok()
     }
-    static OWN: LazyLock<Option<Vec<u8>>> = LazyLock::new(|| {
-        let own = socket_with(AddressFamily::UNIX, SocketType::DGRAM, SocketFlags::CLOEXEC, None);
-        network(own.ok()?.as_fd())
-    });
-    OWN.is_some() && network(socket) != *OWN
+    static OWN: OnceLock<Option<Vec<u8>>> = OnceLock::new();
+    let own = match OWN.get() {
+        Some(own) => own,
+        None => {
+            let any =
+                socket_with(AddressFamily::UNIX, SocketType::DGRAM, SocketFlags::CLOEXEC, None)?;
+            OWN.get_or_init(|| network(any.as_fd()))
+        }
+    };
+    Ok(own.is_some() && network(socket) != *own)
 }
 
 /// The shortest round trip that a TCP connection has seen in the last minutes (`tcpi_min_rtt` of `TCP_INFO`, tcp(7)); `None` before the first.
@@ -276,5 +289,15 @@ mod tests {
     fn what_needs_a_right_is_not_set() {
         let mark = (SOL_SOCKET, libc::SO_MARK, 1_i32.to_ne_bytes().to_vec());
         assert_eq!(set(tcp().as_fd(), &mark), Err(Errno::NOPROTOOPT));
+    }
+
+    #[test]
+    fn a_shortage_does_not_make_all_networks_one() {
+        crate::shortage::with_free_descriptors(2, || {
+            let (socket, last) = std::os::unix::net::UnixStream::pair().unwrap();
+            assert_eq!(try_is_of_another_network(socket.as_fd()), Err(Errno::MFILE));
+            drop(last);
+            assert_eq!(try_is_of_another_network(socket.as_fd()), Ok(false));
+        });
     }
 }

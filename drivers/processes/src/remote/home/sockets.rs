@@ -12,7 +12,7 @@ use dunix_guest_abi::doorbell::OP_BOUND;
 use dunix_ids::{NodeId, Pid};
 use dunix_linux::messages::{self, Along};
 use dunix_linux::place::become_user;
-use dunix_linux::socket_options::is_of_another_network;
+use dunix_linux::socket_options::try_is_of_another_network;
 use dunix_linux::stand_in::{connect_as_process, listen_as_process};
 use dunix_linux::{Errno, Result};
 use dunix_wire::processes::image::{DATAGRAM_BYTES_MAX, User};
@@ -47,7 +47,7 @@ pub(super) fn is_unix(object: &Object) -> bool {
 /// capabilities in every such network, whichever are in effect; and a request may name another one by a process or descriptor of the daemon's.
 fn rules_a_network(object: &Object) -> bool {
     sockopt::socket_domain(&object.original) == Ok(AddressFamily::NETLINK)
-        && is_of_another_network(object.original.as_fd())
+        && try_is_of_another_network(object.original.as_fd()) != Ok(false)
 }
 
 /// send(2) and kin: bytes, address and flags; descriptors go with the first bytes. A stream
