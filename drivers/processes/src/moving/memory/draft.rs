@@ -87,7 +87,7 @@ impl Draft {
                 pages.push(DraftPages { address: run.start, bytes });
             }
         }
-        let kernel = KernelPages { fingerprint: node.kernel_fingerprint(), ranges: kernel };
+        let kernel = KernelPages { fingerprint: node.kernel_fingerprint()?, ranges: kernel };
         let mappings = known.iter().filter_map(|known| known.mapping.clone()).collect();
         let image = DraftImage { shim: node.shim_fingerprint(), kernel, mappings, pages };
         Ok(Draft { known, image, tracked: None, open_to: None })
@@ -458,7 +458,8 @@ impl Node {
         if draft.shim != self.shim_fingerprint() {
             return Err(Refusal::BuildDiffers);
         }
-        if draft.kernel.fingerprint != self.kernel_fingerprint() {
+        let own = self.kernel_fingerprint().map_err(|errno| host(errno, "naming its kernel"))?;
+        if draft.kernel.fingerprint != own {
             return Err(Refusal::KernelDiffers);
         }
         Ok(())

@@ -415,7 +415,8 @@ impl Maker {
         if are_alike {
             restore::open_up(&mut closing, &image);
         }
-        restore::late_descriptors(&mut closing, hall.host_pid, &Late::after(&late, hall.host_pid));
+        let left = Late::after(&late, hall.host_pid).map_err(|e| host(e, "reading epoll sets"))?;
+        restore::late_descriptors(&mut closing, hall.host_pid, &left);
         protections::set(&mut closing, &image);
         let members = self.resume_threads(&hall, closing, (!are_alike).then_some(own)).await?;
         self.give_pending(&hall, &members).await?;
@@ -498,7 +499,9 @@ impl Maker {
         laid: Option<Vec<Mapping>>,
         has_huge_pages: bool,
     ) -> Result<(), Refusal> {
-        if self.node.kernel_fingerprint() != self.image.kernel.fingerprint {
+        let own =
+            self.node.kernel_fingerprint().map_err(|errno| host(errno, "naming its kernel"))?;
+        if own != self.image.kernel.fingerprint {
             return Err(Refusal::KernelDiffers);
         }
         let image = &self.image;

@@ -27,6 +27,7 @@ use crate::remote::Offer;
 use dunix_guest_abi::moving::{PARK_BOUND, PARK_MARKED, PARK_SHARES_MEMORY};
 use dunix_ids::{NodeId, Pid};
 use dunix_linux::Errno;
+use dunix_linux::shortage::{numbers_in, or_nothing};
 use dunix_wire::processes::moving::IMAGE_BYTES_MAX;
 use dunix_wire::processes::{Credentials, PagesHeader, Refusal};
 use std::collections::BTreeSet;
@@ -610,7 +611,8 @@ fn without_first() -> Refusal {
 }
 
 fn tasks_of(host_pid: u32) -> Result<BTreeSet<u32>, Refusal> {
-    let tasks = BTreeSet::from_iter(crate::host::threads_of(host_pid));
+    let tasks = numbers_in::<u32>(&format!("/proc/{host_pid}/task")).map_err(unread)?;
+    let tasks = BTreeSet::from_iter(tasks);
     if tasks.is_empty() { Err(Refusal::Ended) } else { Ok(tasks) }
 }
 
@@ -627,7 +629,32 @@ fn thread_state(host_pid: u32, host_tid: u32) -> String {
     format!("{}, call {call}, in {}", state.trim(), read("wchan"))
 }
 
+/// What it means that a file of `/proc/PID` cannot be read. A shortage is no end: nobody cares for the memory or the children of who has ended.
+pub(crate) fn unread(error: impl Into<std::io::Error>) -> Refusal {
+    match or_nothing(Err::<(), _>(error)) {
+        Ok(()) => Refusal::Ended,
+        Err(errno) => host(errno, "reading about it"),
+    }
+}
+
 /// The host's word for a failure with the process itself.
 pub(crate) fn host_or_end(errno: Errno, doing: &str) -> Refusal {
     if errno == Errno::SRCH { Refusal::Ended } else { host(errno, doing) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn who_cannot_be_looked_at_has_not_ended() {
+        assert_eq!(is_stopped(0), Err(Refusal::Ended));
+        dunix_linux::shortage::with_free_descriptors(0, || {
+            let own = std::process::id();
+            for refusal in [is_stopped(own).err(), tasks_of(own).err(), status_of(own, own).err()] {
+                assert!(matches!(refusal, Some(Refusal::Host { .. })), "{refusal:?}");
+            }
+            assert!(image::goes_on(own));
+        });
+    }
 }

@@ -1,5 +1,6 @@
 //! Describing a frozen process: what its kernel, its files and the tree say of it.
 
+use super::freeze::unread;
 use super::pending::{Member, Pending};
 use super::removed_cwd::{self, Removed};
 use crate::config::LocksLeaving;
@@ -20,6 +21,7 @@ use crate::remote::{Capture, Offer, Unmovable, directory, numbered_root, shorten
 use dunix_guest_abi::moving::{PARK_STRICT, PARK_TILES, ParkRecord};
 use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_linux::guest_memory::GuestMemory;
+use dunix_linux::shortage::or_nothing;
 use dunix_linux::{Errno, identity, treatment};
 use dunix_wire::processes::resident::*;
 use dunix_wire::processes::{Refusal, Treatment};
@@ -225,7 +227,8 @@ pub(crate) fn describe(
         return Err(Refusal::KernelState { what });
     }
     let parked = records_of(&subject).map_err(reading)?;
-    let memory = layout_of(host_pid, &stat, said.heap_end).ok_or(reading(Errno::SRCH))?;
+    let auxv = dunix_linux::read_bytes(format!("/proc/{host_pid}/auxv")).map_err(unread)?;
+    let memory = layout_of(&stat, said.heap_end, auxv).ok_or(reading(Errno::SRCH))?;
     source.needed.extend(postcopy::touched_at_once(&parked, &memory.shown(), &looks));
     let of_shim = looks.iter().filter(|look| is_shims(look.range.start));
     let of_shim = pages::source_of(host_pid, of_shim, subject.is_safe).map_err(not_found)?;
@@ -265,9 +268,10 @@ pub(crate) fn describe(
     if node.own_users(host_pid).map_err(reading)?.is_some() {
         return Err(refusal_of(Unmovable::Sandbox("a namespace")));
     }
+    let fingerprint = node.kernel_fingerprint().map_err(reading)?;
     let image = ResidentImage {
         shim: node.shim_fingerprint(),
-        kernel: KernelPages { fingerprint: node.kernel_fingerprint(), ranges: kernel },
+        kernel: KernelPages { fingerprint, ranges: kernel },
         processor: node.processor,
         exe_path,
         program,
@@ -346,8 +350,8 @@ fn identity_of(
         nice: i8::try_from(nice).unwrap_or(0),
         dumpable: said.dumpable,
         personality: said.personality,
-        oom_score: number_in(host_pid, "oom_score_adj"),
-        core_filter: core_filter_of(host_pid),
+        oom_score: number_in(host_pid, "oom_score_adj")?,
+        core_filter: core_filter_of(host_pid)?,
         barriers: said.barriers,
     })
 }
@@ -398,7 +402,7 @@ fn threads_of(
         }
         let name =
             dunix_linux::read_bytes(format!("/proc/{host_pid}/task/{}/comm", member.host_tid));
-        let name = name.map_err(|_| Refusal::Ended)?;
+        let name = name.map_err(unread)?;
         let is_first = member.host_tid == host_pid;
         let times = if is_first { first.to_owned() } else { stat_of(host_pid, member.host_tid)? };
         let nice = stat_field(&times, 19).unwrap_or(0);
@@ -439,23 +443,23 @@ fn own_filters() -> Result<u32, Refusal> {
 }
 
 /// How its kernel treats a process that is about to execute a program at another node.
-pub(crate) fn treatment_of(host_pid: u32) -> Treatment {
-    let text = |name| crate::host::proc_text(host_pid, name).unwrap_or_default();
-    let stat = text("stat");
+pub(crate) fn treatment_of(host_pid: u32) -> Result<Treatment, Errno> {
+    let text = |name| or_nothing(crate::host::proc_text(host_pid, name));
+    let stat = text("stat")?;
     let small = |number| stat_field(&stat, number).and_then(|field| u8::try_from(field).ok());
     let nice = stat_field(&stat, 19).and_then(|field| i8::try_from(field).ok());
-    Treatment {
+    Ok(Treatment {
         nice: nice.unwrap_or(0),
         policy: treatment::policy_of(host_pid).unwrap_or(0),
         priority: small(40).unwrap_or(0),
         processors: chosen_processors(host_pid, &treatment::processors_of(0)),
         io_priority: treatment::io_priority_of(host_pid).unwrap_or(0),
-        personality: u32::from_str_radix(text("personality").trim(), 16).unwrap_or(0),
-        oom_score: number_in(host_pid, "oom_score_adj"),
-        core_filter: core_filter_of(host_pid),
+        personality: u32::from_str_radix(text("personality")?.trim(), 16).unwrap_or(0),
+        oom_score: number_in(host_pid, "oom_score_adj")?,
+        core_filter: core_filter_of(host_pid)?,
         settings: Vec::new(),
         memory_policy: Vec::new(),
-    }
+    })
 }
 
 /// The inode of the file that has the code of a process's program, unless that is memory.
@@ -469,12 +473,12 @@ pub(crate) fn program_of(host_pid: u32) -> Option<u64> {
     (!is_memory).then_some(area.inode)
 }
 
-/// Whether a thread has neither ended nor is about to.
+/// Whether a thread has neither ended nor is about to, for all that is known.
 pub(crate) fn goes_on(host_tid: u32) -> bool {
     /// `PF_EXITING` and `PF_SIGNALED` among its flags; SIGKILL among its signals.
     const ENDS: [(usize, i64); 2] = [(9, 0x4 | 0x400), (31, 1 << 8)];
-    let stat =
-        crate::host::proc_text(host_tid, &format!("task/{host_tid}/stat")).unwrap_or_default();
+    let stat = crate::host::proc_text(host_tid, &format!("task/{host_tid}/stat"));
+    let Ok(stat) = or_nothing(stat) else { return true };
     ENDS.iter().all(|(field, bits)| stat_field(&stat, *field).is_some_and(|its| its & bits == 0))
 }
 
@@ -484,18 +488,18 @@ fn chosen_processors(thread: u32, all: &Result<Vec<u8>, Errno>) -> Vec<u8> {
     if processors == *all { Vec::new() } else { processors.unwrap_or_default() }
 }
 
-fn number_in(host_pid: u32, file: &str) -> i16 {
-    let text = crate::host::proc_text(host_pid, file).unwrap_or_default();
-    text.trim().parse().unwrap_or(0)
+fn number_in(host_pid: u32, file: &str) -> Result<i16, Errno> {
+    let text = or_nothing(crate::host::proc_text(host_pid, file))?;
+    Ok(text.trim().parse().unwrap_or(0))
 }
 
-fn core_filter_of(host_pid: u32) -> Option<u32> {
-    let text = crate::host::proc_text(host_pid, "coredump_filter").unwrap_or_default();
-    u32::from_str_radix(text.trim(), 16).ok()
+fn core_filter_of(host_pid: u32) -> Result<Option<u32>, Errno> {
+    let text = or_nothing(crate::host::proc_text(host_pid, "coredump_filter"))?;
+    Ok(u32::from_str_radix(text.trim(), 16).ok())
 }
 
 fn stat_of(host_pid: u32, host_tid: u32) -> Result<String, Refusal> {
-    crate::host::proc_text(host_pid, &format!("task/{host_tid}/stat")).map_err(|_| Refusal::Ended)
+    crate::host::proc_text(host_pid, &format!("task/{host_tid}/stat")).map_err(unread)
 }
 
 /// A field of `/proc/PID/stat` by its number in proc_pid_stat(5), from 3 on.
@@ -505,7 +509,7 @@ fn stat_field(text: &str, number: usize) -> Option<i64> {
 }
 
 /// `struct prctl_mm_map` as the kernel has it.
-fn layout_of(host_pid: u32, stat: &str, heap_end: u64) -> Option<MemoryLayout> {
+fn layout_of(stat: &str, heap_end: u64, auxv: Vec<u8>) -> Option<MemoryLayout> {
     let field = |number| stat_field(stat, number).map(i64::cast_unsigned);
     let (code, data, heap, stack) = (26, 45, 47, 28);
     let addresses = [
@@ -521,7 +525,6 @@ fn layout_of(host_pid: u32, stat: &str, heap_end: u64) -> Option<MemoryLayout> {
         field(50)?,
         field(51)?,
     ];
-    let auxv = dunix_linux::read_bytes(format!("/proc/{host_pid}/auxv")).ok()?;
     Some(MemoryLayout { addresses, auxv })
 }
 
@@ -539,7 +542,7 @@ pub(crate) struct Facts {
 impl Facts {
     pub(crate) fn of(host_pid: u32) -> Result<Facts, Refusal> {
         let text = crate::host::proc_text(host_pid, "status");
-        Ok(Facts::parse(&text.map_err(|_| Refusal::Ended)?))
+        Ok(Facts::parse(&text.map_err(unread)?))
     }
 
     fn parse(text: &str) -> Facts {
@@ -572,20 +575,24 @@ fn fingerprint(state: u64, bytes: &[u8]) -> u64 {
 
 const FINGERPRINT_START: u64 = 0xcbf2_9ce4_8422_2325;
 
+fn name_kernel() -> Result<u64, Errno> {
+    let areas = or_nothing(mappings::areas_of(std::process::id(), "maps"))?;
+    let Some(area) = areas.iter().find(|area| area.name == b"[vdso]") else { return Ok(0) };
+    let mut vdso = vec![0; usize::try_from(area.end - area.start).unwrap_or(0)];
+    if GuestMemory::of(std::process::id()).read(area.start, &mut vdso).is_err() {
+        return Ok(0);
+    }
+    let version = or_nothing(std::fs::read("/proc/version"))?;
+    Ok(fingerprint(fingerprint(FINGERPRINT_START, &version), &vdso))
+}
+
 impl Node {
     /// Names the build of this node's kernel by its version and the vDSO, as every process has it; 0 without one.
-    pub(crate) fn kernel_fingerprint(&self) -> u64 {
-        *self.kernel_name.get_or_init(|| {
-            let areas = mappings::areas_of(std::process::id(), "maps").unwrap_or_default();
-            let vdso = areas.iter().find(|area| area.name == b"[vdso]");
-            let Some(area) = vdso else { return 0 };
-            let mut vdso = vec![0; usize::try_from(area.end - area.start).unwrap_or(0)];
-            if GuestMemory::of(std::process::id()).read(area.start, &mut vdso).is_err() {
-                return 0;
-            }
-            let version = std::fs::read("/proc/version").unwrap_or_default();
-            fingerprint(fingerprint(FINGERPRINT_START, &version), &vdso)
-        })
+    pub(crate) fn kernel_fingerprint(&self) -> Result<u64, Errno> {
+        if let Some(known) = self.kernel_name.get() {
+            return Ok(*known);
+        }
+        name_kernel().map(|name| *self.kernel_name.get_or_init(|| name))
     }
 
     /// Names the build of this node's shim.
@@ -613,5 +620,16 @@ mod tests {
         assert_eq!((facts.state, facts.tracer, facts.filters), (b'T', 9, 2));
         assert!(facts.no_new_privs);
         assert_eq!(facts.capabilities, [0xff, 0, 0, 0, 1]);
+    }
+
+    #[test]
+    fn what_cannot_be_read_is_not_made_up() {
+        dunix_linux::shortage::with_free_descriptors(0, || {
+            let own = std::process::id();
+            assert_eq!(treatment_of(own).err(), Some(Errno::MFILE));
+            assert_eq!(number_in(own, "oom_score_adj"), Err(Errno::MFILE));
+            assert_eq!(core_filter_of(own), Err(Errno::MFILE));
+            assert_eq!(name_kernel(), Err(Errno::MFILE));
+        });
     }
 }

@@ -5,6 +5,7 @@
 //! then what fired in between is taken.
 
 use super::clocks;
+use super::freeze::unread;
 use super::restore::Batch;
 use super::timers::{self, Asked, TIMERS_PER_SCRIPT};
 use crate::moving::parked::hall::Hall;
@@ -485,7 +486,7 @@ fn waiting(host_pid: u32, host_tid: u32) -> Result<(u64, u64), Refusal> {
 
 /// A thread's `status` in `/proc`.
 pub(super) fn status_of(host_pid: u32, host_tid: u32) -> Result<String, Refusal> {
-    crate::host::proc_text(host_pid, &format!("task/{host_tid}/status")).map_err(|_| Refusal::Ended)
+    crate::host::proc_text(host_pid, &format!("task/{host_tid}/status")).map_err(unread)
 }
 
 /// What is [`waiting`] by such a text.

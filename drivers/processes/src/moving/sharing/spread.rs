@@ -21,13 +21,14 @@ use crate::moving::memory::smaps::Area;
 use crate::moving::parked::hall::Hall;
 use crate::moving::parked::script::{Particulars, Script, host};
 use crate::moving::parked::syscalls::{CLOSE, MMAP};
-use crate::moving::process::freeze::Frozen;
+use crate::moving::process::freeze::{Frozen, unread};
 use crate::node::Node;
 use crate::remote::Holders;
 use crate::shared::{Replica, Shown, Users};
 use dunix_ids::{NodeId, Pid};
 use dunix_linux::Errno;
 use dunix_linux::guest_memory::GuestMemory;
+use dunix_linux::shortage::or_nothing;
 use dunix_linux::userfault::Userfault;
 use dunix_wire::memory::OBJECT_BYTES_MAX;
 use dunix_wire::processes::Refusal;
@@ -72,7 +73,7 @@ impl Node {
     pub(crate) async fn spread_memory(self: &Arc<Node>, pid: Pid) -> Result<(), Refusal> {
         let _turn = self.spreading.lock().await;
         let host_pid = self.look(|state| state.host_pid(pid)).ok_or(Refusal::Ended)?;
-        let areas = shared_areas_of(host_pid).map_err(|_| Refusal::Ended)?;
+        let areas = shared_areas_of(host_pid).map_err(unread)?;
         let new: BTreeMap<FileKey, &Area> =
             self.to_spread(&areas)?.into_iter().map(|area| (key_of(area), area)).collect();
         let is_known_elsewhere = || new.values().any(|area| is_known_elsewhere(self, area));
@@ -308,10 +309,17 @@ impl Node {
             return false;
         }
         let Some(host_pid) = self.look(|state| state.host_pid(pid)) else { return false };
-        let areas = shared_areas_of(host_pid).unwrap_or_default();
         let is_spread = |area: &Area| self.shared.replica_of(&key_of(area)).is_some();
+        let has_any = match or_nothing(shared_areas_of(host_pid)) {
+            Ok(areas) => areas.iter().any(is_spread),
+            // It may have what its parent has.
+            Err(_) => {
+                let parent = self.look(|state| state.host_pid(state.table.parent(pid)?));
+                parent.is_none_or(|parent| self.shared.serves_memory_of(parent))
+            }
+        };
         // One that vfork(2) has made uses its parent's.
-        areas.iter().any(is_spread) && !self.shared.serves_memory_of(host_pid)
+        has_any && !self.shared.serves_memory_of(host_pid)
     }
 
     /// Places such a child as soon as its faults are served; it runs nothing before.
@@ -397,7 +405,7 @@ pub(crate) async fn userfault_of(
 
 /// Numbers of descriptors that a process that stands still does not use.
 pub(super) fn free_numbers(host_pid: u32, count: usize) -> Result<Vec<i32>, Refusal> {
-    let used = std::fs::read_dir(format!("/proc/{host_pid}/fd")).map_err(|_| Refusal::Ended)?;
+    let used = std::fs::read_dir(format!("/proc/{host_pid}/fd")).map_err(unread)?;
     let used = used.flatten().filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
     let used: BTreeSet<i32> = used.collect();
     Ok((0..).filter(|number| !used.contains(number)).take(count).collect())

@@ -11,6 +11,7 @@ use crate::remote::image::offer::{Offer, directory, inside, numbered_root};
 use dunix_guest_abi::doorbell::{EXEC_FILTERED, ExecRequest, PATH_BYTES, REMOTE_FD_WORDS};
 use dunix_ids::{NodeId, Pid};
 use dunix_linux::guest_memory::GuestMemory;
+use dunix_linux::shortage::or_nothing;
 use dunix_linux::{Errno, identity};
 use dunix_wire::Topic;
 use dunix_wire::processes::image::{ARGUMENT_BYTES_MAX, REASON_BYTES_MAX};
@@ -223,7 +224,7 @@ impl Node {
             let is_waiting = call.is_pending();
             image.signals_pending = match status.signals_pending {
                 0 => 0,
-                pending => pending & !signals_of_timers(host_pid),
+                pending => pending & !signals_of_timers(host_pid)?,
             };
             if image.signals_pending & JOB_CONTROL_BITS != 0 {
                 return Err(NotGone::JobControl);
@@ -339,7 +340,7 @@ fn image_of(
         treatment: Treatment {
             settings: request.settings.into(),
             memory_policy: request.memory_policy.into(),
-            ..treatment_of(host_tid)
+            ..treatment_of(host_tid)?
         },
         signals_ignored: request.signals_ignored,
         signals_blocked: request.signals_blocked,
@@ -368,13 +369,13 @@ fn has_plain_capabilities(status: &Status) -> bool {
 }
 
 /// The signals of a process's timers (timer_create(2)), a bit each: an exec discards them.
-fn signals_of_timers(host_pid: u32) -> u64 {
-    let timers = dunix_linux::read_text(format!("/proc/{host_pid}/timers")).unwrap_or_default();
+fn signals_of_timers(host_pid: u32) -> Result<u64, Errno> {
+    let timers = or_nothing(dunix_linux::read_text(format!("/proc/{host_pid}/timers")))?;
     let bit_of = |line: &str| {
         let number: u32 = line.strip_prefix("signal: ")?.split('/').next()?.parse().ok()?;
         1_u64.checked_shl(number.checked_sub(1)?)
     };
-    timers.lines().filter_map(bit_of).fold(0, |set, bit| set | bit)
+    Ok(timers.lines().filter_map(bit_of).fold(0, |set, bit| set | bit))
 }
 
 /// The arguments and the environment of an exec by who may have a stack of so many bytes.
@@ -447,4 +448,16 @@ pub(crate) fn empty_record() -> ProcessRecord {
 
 fn shown(ticket: &Ticket) -> String {
     String::from_utf8_lossy(&ticket.exe_path).into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn timers_that_cannot_be_read_are_not_none() {
+        dunix_linux::shortage::with_free_descriptors(0, || {
+            assert_eq!(signals_of_timers(std::process::id()), Err(Errno::MFILE));
+        });
+    }
 }

@@ -13,7 +13,8 @@ use crate::node::{Node, lock};
 use crate::remote::image::capture::{Capture, LOCKED, Unmovable};
 use crate::remote::image::fdinfo;
 use dunix_ids::Pid;
-use dunix_linux::notices;
+use dunix_linux::shortage::or_nothing;
+use dunix_linux::{Errno, notices};
 use dunix_proc_table::KillTarget;
 use dunix_wire::processes::image::{DescriptorKind, RemoteKind};
 use dunix_wire::processes::{SignalInfo, SignalRequest};
@@ -63,7 +64,8 @@ impl Capture {
         let is_file = FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile;
         // A lease sets that flag, which is cheaper to ask for.
         let may_have = is_file && fcntl_getfl(fd)?.contains(OFlags::ASYNC);
-        let Some(told) = may_have.then(|| stage_of(fd)).flatten() else { return Ok(None) };
+        let stage = if may_have { stage_of(fd)? } else { None };
+        let Some(told) = stage else { return Ok(None) };
         if self.has_locked(number)? {
             return Err(Unmovable::Descriptor { fd: number, what: LOCKED });
         }
@@ -91,7 +93,10 @@ impl Holder {
     async fn watch(mut self, node: Arc<Node>, mut is_over: oneshot::Receiver<()>) {
         loop {
             let is_last = tokio::time::timeout(LOOK_EVERY, &mut is_over).await.is_ok();
-            let Some(stage) = stage_of(&self.description) else { return };
+            // What cannot be read now is seen at the next look.
+            let Some(stage) = stage_of(self.description.as_fd()).unwrap_or(Some(self.told)) else {
+                return;
+            };
             let here = node.look(|state| state.host_pid(self.pid));
             let has_left = here != Some(self.host_pid);
             let has_closed = is_last && here.is_none();
@@ -119,9 +124,9 @@ impl Holder {
 }
 
 /// That of the lease of a descriptor of this daemon, if it has one.
-fn stage_of(fd: &OwnedFd) -> Option<Stage> {
-    let info = fdinfo::of(std::process::id(), fd.as_raw_fd()).ok()?;
-    info.lines().find_map(|line| {
+fn stage_of(fd: impl AsFd) -> Result<Option<Stage>, Errno> {
+    let info = or_nothing(fdinfo::of(std::process::id(), fd.as_fd().as_raw_fd()))?;
+    Ok(info.lines().find_map(|line| {
         // What is being broken shows what it is to become.
         match line.split_whitespace().collect::<Vec<_>>()[..] {
             ["lock:", _, "LEASE", "BREAKING", "READ", ..] => Some(Stage::ByReader),
@@ -129,5 +134,17 @@ fn stage_of(fd: &OwnedFd) -> Option<Stage> {
             ["lock:", _, "LEASE", ..] => Some(Stage::Whole),
             _ => None,
         }
-    })
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lease_that_cannot_be_read_is_not_gone() {
+        dunix_linux::shortage::with_free_descriptors(0, || {
+            assert_eq!(stage_of(std::io::stdin()), Err(Errno::MFILE));
+        });
+    }
 }

@@ -193,7 +193,7 @@ impl Capture {
             self.add(number, cloexec, take(number)?)?;
         }
         self.note_locked_files()?;
-        timerfd::look_again(self.host_pid, &mut self.offer.descriptors);
+        timerfd::look_again(self.host_pid, &mut self.offer.descriptors)?;
         Ok(self.offer)
     }
 

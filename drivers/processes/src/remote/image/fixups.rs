@@ -2,7 +2,10 @@
 
 use super::fdinfo;
 use crate::moving::syscalls::{CLOSE, DUP3, EPOLL_CTL, EPOLL_WAIT, FCNTL, IOCTL, TIMERFD_SETTIME};
+use dunix_linux::Errno;
+use dunix_linux::shortage::or_nothing;
 use dunix_wire::processes::image::{EpollDuplicate, EpollMember, Signalling, TimerState};
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 const F_SETFD: u64 = 2;
@@ -80,20 +83,21 @@ impl Late {
     }
 
     /// What is left to do when a process has made these calls: for members that were to be spent, and were not ready for anything.
-    pub(crate) fn after(made: &[Late], host_pid: u32) -> Vec<Late> {
-        let mut armed = BTreeMap::<i32, BTreeSet<i32>>::new();
-        let armed_in = |epoll| {
-            let info = fdinfo::of(host_pid, epoll).unwrap_or_default();
-            let members = fdinfo::epoll_members(&info).into_iter().flatten();
-            members.filter(|(it, _)| it.events & ARMED != 0).map(|(it, _)| it.fd).collect()
-        };
-        let narrow = |late: &Late| {
-            let Late::WatchSpent { epoll, member } = *late else { return None };
-            let is_armed =
-                armed.entry(epoll).or_insert_with(|| armed_in(epoll)).contains(&member.fd);
-            is_armed.then_some(Late::Narrow { epoll, member })
-        };
-        made.iter().filter_map(narrow).collect()
+    pub(crate) fn after(made: &[Late], host_pid: u32) -> Result<Vec<Late>, Errno> {
+        let (mut armed, mut left) = (BTreeMap::<i32, BTreeSet<i32>>::new(), Vec::new());
+        for late in made {
+            let Late::WatchSpent { epoll, member } = *late else { continue };
+            if let Entry::Vacant(unknown) = armed.entry(epoll) {
+                let info = or_nothing(fdinfo::of(host_pid, epoll))?;
+                let members = fdinfo::epoll_members(&info).into_iter().flatten();
+                let members = members.filter(|(it, _)| it.events & ARMED != 0);
+                unknown.insert(members.map(|(it, _)| it.fd).collect());
+            }
+            if armed[&epoll].contains(&member.fd) {
+                left.push(Late::Narrow { epoll, member });
+            }
+        }
+        Ok(left)
     }
 
     /// Makes a timerfd, which is not armed, stand as the original does.
@@ -206,5 +210,14 @@ mod tests {
         assert_eq!(set(100, 10, u64::MAX), [arm(100, 10), count(u64::MAX)]);
         assert_eq!(set(100, 0, 2), [arm(100, 0), count(2)]);
         assert_eq!(set(0, 0, 2), [count(2)]);
+    }
+
+    #[test]
+    fn a_set_that_cannot_be_read_is_not_taken_for_spent() {
+        dunix_linux::shortage::with_free_descriptors(0, || {
+            let member = EpollMember { fd: 1, events: 0, data: 0, duplicate: None };
+            let made = Late::watch(0, &[member]);
+            assert_eq!(Late::after(&made, std::process::id()), Err(Errno::MFILE));
+        });
     }
 }

@@ -2,6 +2,7 @@
 
 use super::fdinfo;
 use dunix_linux::Errno;
+use dunix_linux::shortage::or_nothing;
 use dunix_wire::processes::DescriptorImage;
 use dunix_wire::processes::image::{DescriptorKind, TimerState};
 use rustix::time::{ClockId, Timespec, clock_gettime, timerfd_gettime};
@@ -36,15 +37,16 @@ pub(super) fn look(host_pid: u32, number: i32, fd: &OwnedFd) -> Result<Option<Ti
 }
 
 /// Looks again for expirations of those that seemed not to be armed: one may have been about to expire.
-pub(super) fn look_again(host_pid: u32, images: &mut [DescriptorImage]) {
+pub(super) fn look_again(host_pid: u32, images: &mut [DescriptorImage]) -> Result<(), Errno> {
     for image in images {
         if let DescriptorKind::Timer { timer, .. } = &mut image.kind
             && (timer.due, timer.ticks) == (0, 0)
-            && let Ok(info) = fdinfo::of(host_pid, image.fd)
         {
+            let info = or_nothing(fdinfo::of(host_pid, image.fd))?;
             timer.ticks = fdinfo::number(&info, "ticks:").unwrap_or(0);
         }
     }
+    Ok(())
 }
 
 enum Look {
@@ -103,11 +105,12 @@ fn clock_of(info: &str) -> Option<ClockId> {
 /// Nanoseconds by which a process sees a clock ahead of this daemon; a kernel without time namespaces
 /// has none.
 fn shift(host_pid: u32, clock: ClockId) -> Option<i128> {
-    shift_by(&offsets_of(&host_pid.to_string()), clock)
+    shift_by(&offsets_of(&host_pid.to_string())?, clock)
 }
 
-fn offsets_of(process: &str) -> String {
-    std::fs::read_to_string(format!("/proc/{process}/timens_offsets")).unwrap_or_default()
+/// `None`: they cannot be read just now.
+fn offsets_of(process: &str) -> Option<String> {
+    or_nothing(std::fs::read_to_string(format!("/proc/{process}/timens_offsets"))).ok()
 }
 
 /// The same for who has these offsets.
@@ -117,7 +120,7 @@ fn shift_by(offsets: &str, clock: ClockId) -> Option<i128> {
         ClockId::Boottime if !offsets.is_empty() => "boottime",
         _ => return Some(0),
     };
-    Some(offset(offsets, name)? - offset(&offsets_of("self"), name)?)
+    Some(offset(offsets, name)? - offset(&offsets_of("self")?, name)?)
 }
 
 /// Turns the instant in the `struct itimerspec` of a guest with these offsets into one of this daemon's clock (`TFD_TIMER_ABSTIME`). What
@@ -251,5 +254,12 @@ mod tests {
         assert_eq!(offset(text, "monotonic"), Some(-4_100_000_000));
         assert_eq!(offset(text, "boottime"), Some(3_000_000_000));
         assert_eq!(offset(text, "realtime"), None);
+    }
+
+    #[test]
+    fn an_offset_that_cannot_be_read_is_not_zero() {
+        dunix_linux::shortage::with_free_descriptors(0, || {
+            assert_eq!(shift(std::process::id(), ClockId::Monotonic), None);
+        });
     }
 }
