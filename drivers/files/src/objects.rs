@@ -15,7 +15,8 @@ use rustix::{
     fs::{AtFlags, Mode, OFlags, SeekFrom, Stat, seek},
 };
 use std::{
-    collections::BTreeSet,
+    cell::LazyCell,
+    collections::{BTreeMap, BTreeSet},
     fs::File,
     io::{self, Read},
     path::{Path, PathBuf},
@@ -28,6 +29,14 @@ pub(crate) struct Objects {
     root: OwnedFd,
     /// The files that may have one. The host is asked about no others: a name that it lacks is dear to look up, and stays in its cache.
     made: Mutex<BTreeSet<Ino>>,
+    losses: Mutex<Losses>,
+}
+
+/// What [`Objects::flush`] has heard and nobody else yet: the host tells no later descriptor that it could not write.
+#[derive(Default)]
+struct Losses {
+    of_files: BTreeMap<Ino, Errno>,
+    of_any: Option<Errno>,
 }
 
 impl Objects {
@@ -49,7 +58,8 @@ impl Objects {
             }
         }
         let flags = OFlags::DIRECTORY | OFlags::CLOEXEC;
-        Ok(Objects { root: rustix::fs::open(&path, flags, Mode::empty())?, made: Mutex::new(made) })
+        let root = rustix::fs::open(&path, flags, Mode::empty())?;
+        Ok(Objects { root, made: Mutex::new(made), losses: Mutex::default() })
     }
 
     /// Opens the object of a file, if it has one.
@@ -107,6 +117,7 @@ impl Objects {
         if !self.made().remove(&ino) {
             return;
         }
+        self.losses().of_files.remove(&ino);
         match rustix::fs::unlinkat(&self.root, name(ino), AtFlags::empty()) {
             Ok(()) | Err(rustix::io::Errno::NOENT) => {}
             Err(error) => tracing::warn!(?ino, %error, "an object stays behind"),
@@ -117,28 +128,49 @@ impl Objects {
         sizes(&self.root)
     }
 
-    /// Has the data of some files on disk, as far as the host can: errors are for who syncs them himself.
+    /// Has the data of some files on disk, as far as the host can: errors are [kept](Objects::take_loss) for who syncs them himself.
     pub(crate) fn flush(&self, files: &[Ino]) {
         /// More are sooner done with all else.
         const SINGLY_MAX: usize = 32;
-        if files.len() > SINGLY_MAX {
-            let _ = rustix::fs::syncfs(&self.root);
+        let all = LazyCell::new(|| {
+            let synced = rustix::fs::syncfs(&self.root).map_err(errno);
+            synced.inspect_err(|errno| self.losses().of_any = Some(*errno))
+        });
+        if files.len() > SINGLY_MAX && all.is_ok() {
             return;
         }
-        for ino in files {
-            let Ok(object) = self.open(*ino) else {
-                // This needs no descriptor.
-                let _ = rustix::fs::syncfs(&self.root);
-                return;
+        for &ino in files {
+            let synced = match self.open(ino) {
+                Ok(Some(object)) => object.sync_data().map_err(|error| io_errno(&error)),
+                Ok(None) => Ok(()),
+                // That needs no descriptor.
+                Err(_) => *all,
             };
-            if let Some(object) = object {
-                let _ = object.sync_data();
+            if let Err(errno) = synced {
+                tracing::error!(?ino, ?errno, "the data of a file are not on disk");
+                let mut losses = self.losses();
+                losses.of_files.insert(ino, errno);
+                losses.of_any = Some(errno);
             }
         }
     }
 
+    /// Fails once after data of a file could not be flushed.
+    pub(crate) fn take_loss(&self, ino: Ino) -> Result<(), Errno> {
+        self.losses().of_files.remove(&ino).map_or(Ok(()), Err)
+    }
+
+    /// The same for any file.
+    pub(crate) fn take_any_loss(&self) -> Result<(), Errno> {
+        self.losses().of_any.take().map_or(Ok(()), Err)
+    }
+
     pub(crate) fn sync(&self) -> Result<(), Errno> {
         sync_all(&self.root)
+    }
+
+    fn losses(&self) -> MutexGuard<'_, Losses> {
+        self.losses.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn made(&self) -> MutexGuard<'_, BTreeSet<Ino>> {

@@ -148,6 +148,8 @@ impl Ask<'_> {
             }
         }
         self.authority.sync()?;
+        // Only now: a flush that was under way has ended.
+        self.authority.objects.take_loss(ino)?;
         Ok(Outcome::of(FileReply::Done))
     }
 
@@ -155,6 +157,7 @@ impl Ask<'_> {
         self.may_take_long()?;
         self.authority.objects.sync()?;
         self.authority.sync()?;
+        self.authority.objects.take_any_loss()?;
         Ok(Outcome::of(FileReply::Done))
     }
 

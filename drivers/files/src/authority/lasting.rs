@@ -579,6 +579,25 @@ mod tests {
     }
 
     #[test]
+    fn what_a_flush_has_lost_is_not_acknowledged() {
+        let place = Place::new("unflushed");
+        let authority = place.open();
+        let (name, caller) = (name("f"), Caller { uid: 0, gid: 0, umask: 0 });
+        let make = FileRequest::Mknod { parent: Ino::ROOT, name, mode: 0o644, rdev: 0, caller };
+        let Ok(FileReply::Entry(attr, _)) = ask(&authority, &make) else { panic!("no file") };
+        authority.objects.obtain(attr.ino).unwrap();
+        let (ino, object) = crate::objects::list(&place.0.join("upper")).unwrap().remove(0);
+        // For a moment it is what cannot be synced.
+        fs::rename(&object, place.0.join("aside")).unwrap();
+        std::os::unix::fs::symlink("/dev/null", &object).unwrap();
+        authority.objects.flush(&[ino]);
+        fs::rename(place.0.join("aside"), &object).unwrap();
+        let fsync = |ino| ask(&authority, &FileRequest::Fsync { ino, data_only: false }).err();
+        assert_eq!([Ino::ROOT, ino, ino].map(fsync), [None, Some(Errno::EINVAL), None]);
+        assert_eq!(authority.objects.take_any_loss(), Err(Errno::EINVAL));
+    }
+
+    #[test]
     fn a_file_that_has_lost_its_object_is_not_an_empty_one() {
         let place = Place::new("lost");
         let authority = place.open();
