@@ -407,7 +407,7 @@ impl SharedMemory {
     /// Brings all pages into a file, and takes them from other nodes if it `writes`: for who uses it without mapping it.
     ///
     /// # Errors
-    /// `EIO`: one does not come.
+    /// `EIO`: one does not come. The host's if it has no room for one.
     pub(crate) async fn gather(
         self: &Arc<Self>,
         replica: &Arc<Replica>,
@@ -422,7 +422,7 @@ impl SharedMemory {
             if awaited.get_or_insert((page, Instant::now())).1.elapsed() > GATHERED_WITHIN {
                 return Err(Errno::IO);
             }
-            self.clone().fetch(replica.clone(), page, writes).await;
+            self.clone().fetch(replica.clone(), page, writes).await?;
             // Somebody else may be at it.
             let _ = tokio::time::timeout(ASK_AGAIN, granted).await;
         }
@@ -431,7 +431,9 @@ impl SharedMemory {
     /// The same when the last other node has left; then the file is let go of, unless it is used here.
     async fn gather_at_last(self: Arc<Self>, home: Arc<Mutex<Home>>, replica: Arc<Replica>) {
         while !replica.is_whole() && !lock(&home).has_users_but(self.own) {
-            let _ = self.gather(&replica, false).await;
+            if self.gather(&replica, false).await.is_err() {
+                tokio::time::sleep(LOOK_AGAIN).await;
+            }
         }
         drop(replica);
         lock(&home).is_gathering = false;
@@ -493,7 +495,12 @@ impl SharedMemory {
             let (memory, host_pid, home) = (self.clone(), space.host_pid, replica.object.home);
             self.threads.spawn(async move {
                 let since = Instant::now();
-                memory.clone().fetch(replica, page, writes).await;
+                if let Err(errno) = memory.clone().fetch(replica, page, writes).await
+                    && memory.is_served(host_pid)
+                {
+                    tracing::error!(host_pid, %errno, "a process is killed: a page has no room");
+                    crate::launch::kill(host_pid);
+                }
                 if let Some(users) = memory.users.get() {
                     users.note_wait(host_pid, home, since.elapsed());
                 }
@@ -511,24 +518,28 @@ impl SharedMemory {
         space.find(address)
     }
 
-    /// Brings a page, unless somebody is at it already: who needs more than that brings is told of again.
-    async fn fetch(self: Arc<Self>, replica: Arc<Replica>, page: u32, writes: bool) {
+    /// Brings a page, unless somebody is at it already: who needs more than that brings is told of again. Fails as [`Replica::install`].
+    async fn fetch(self: Arc<Self>, replica: Arc<Replica>, page: u32, writes: bool) -> Result<()> {
         let object = replica.object;
         while let Asking::Wants { has } = replica.begin_to_ask(page, writes) {
             let want = MemoryCall::Want { object, page, writes, has };
             match self.ask(object.home, &want).await {
                 Ok(MemoryAnswer::Granted { turn, writes, is_watched, content }) => {
-                    if replica.install(page, turn, writes, content) {
+                    if replica.install(page, turn, writes, content)? {
                         if is_watched {
                             self.threads.spawn(self.clone().settle(replica, page, turn));
                         }
-                        return;
+                        break;
                     }
                 }
-                Ok(MemoryAnswer::Beyond { bytes }) => return replica.end_before(page, bytes),
+                Ok(MemoryAnswer::Beyond { bytes }) => {
+                    replica.end_before(page, bytes);
+                    break;
+                }
                 Ok(_) | Err(MeshError::Unreachable(_) | MeshError::Broken(_)) => {
                     replica.end_asking(page);
-                    return self.lose(&replica);
+                    self.lose(&replica);
+                    break;
                 }
                 Err(error) => {
                     tracing::debug!(?object, page, %error, "a page does not come");
@@ -537,6 +548,7 @@ impl SharedMemory {
             }
             tokio::time::sleep(ASK_AGAIN).await;
         }
+        Ok(())
     }
 
     /// Tells the home soon what is written to a page, for which others wait.

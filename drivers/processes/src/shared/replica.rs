@@ -300,20 +300,23 @@ impl Replica {
     }
 
     /// A page has come. Returns whether it counts: what the home has taken back since does not.
+    ///
+    /// # Errors
+    /// The file does not take it. It is not here then, and the home keeps what it holds.
     pub(super) fn install(
         &self,
         page: u32,
         turn: u64,
         writes: bool,
         content: Option<Vec<u8>>,
-    ) -> bool {
+    ) -> Result<bool> {
         let mut inside = lock(&self.inside);
-        let Some(here) = inside.pages.get(page as usize).cloned() else { return false };
+        let Some(here) = inside.pages.get(page as usize).cloned() else { return Ok(false) };
         let is_void = turn <= here.void;
         let lacks_it = here.access == Access::Nothing && content.is_none();
         if is_void || lacks_it {
             inside.pages[page as usize].is_asked = false;
-            return false;
+            return Ok(false);
         }
         if here.access == Access::Nothing {
             if !writes {
@@ -321,7 +324,10 @@ impl Replica {
             }
             let content = content.as_deref().unwrap_or_default();
             if let Err(errno) = self.write(at(page), content) {
-                tracing::error!(%errno, "a page of shared memory has no room");
+                inside.pages[page as usize].is_asked = false;
+                // Who has left the asking to another asks himself.
+                inside.spaces().for_each(|space| space.wake(self, page.into()));
+                return Err(errno);
             }
         }
         if writes {
@@ -334,7 +340,7 @@ impl Replica {
         inside.spaces().for_each(|space| space.wake(self, page.into()));
         drop(inside);
         self.granted.notify_waiters();
-        true
+        Ok(true)
     }
 
     /// Gives a page back to the home, or `keeps` it to read, when whoever waited for it has had it for a moment.
@@ -511,6 +517,20 @@ mod tests {
         assert_eq!(replica.bytes(), PAGE);
         ftruncate(&file, kept_bytes_max() + 1).unwrap();
         assert_eq!(Replica::of_theirs(OBJECT, file).err(), Some(Errno::FBIG));
+    }
+
+    #[test]
+    fn a_page_that_the_file_does_not_take_is_not_passed_on_as_zeros() {
+        let flags = MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING;
+        let file = rustix::fs::memfd_create("full", flags).unwrap();
+        ftruncate(&file, PAGE).unwrap();
+        rustix::fs::fcntl_add_seals(&file, rustix::fs::SealFlags::WRITE).unwrap();
+        let replica = Replica::of(OBJECT, file, Access::Nothing).unwrap();
+        for turn in [1, 2] {
+            assert!(matches!(replica.begin_to_ask(0, true), Asking::Wants { has: None }));
+            assert_eq!(replica.install(0, turn, true, Some(vec![7; PAGE_BYTES])), Err(Errno::PERM));
+        }
+        assert!(replica.last_pages().is_empty());
     }
 
     #[test]
