@@ -105,6 +105,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("refusals_end_waits_from_afar", |lab| sockets(lab, "refused")),
     Scenario::new("rare_calls_work_from_afar", |lab| sockets(lab, "rare")),
     Scenario::new("calls_find_what_was_mapped", |lab| overlooked(lab, "gathered")),
+    Scenario::new("traced_readers_find_what_was_mapped", |lab| overlooked(lab, "untold")),
     Scenario::new("no_processor_time_is_lost", |lab| overlooked(lab, "timed")),
     Scenario::new("offsets_are_shared_with_sleepers", |lab| overlooked(lab, "sleeper")),
     Scenario::new("own_folders_of_proc_go_along", |lab| overlooked(lab, "own_folder")),

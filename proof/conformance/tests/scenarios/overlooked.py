@@ -58,6 +58,21 @@ def gathered():
     print(found, lost, os.waitpid(writer, 0)[1])
 
 
+def untold():
+    """pread(2): a process that is traced reads what another has written to his mapping of a memfd."""
+    os.ftruncate(file := os.memfd_create("m"), 4096)
+    (traced, is_traced), (written, is_written) = os.pipe(), os.pipe()
+    if (tracer := os.fork()) == 0:
+        if (reader := os.fork()) == 0:
+            os.close(is_written), os.write(is_traced, b"%d" % ctypes.CDLL(None).ptrace(0, 0, 0, 0))
+            os.read(written, 1), print(os.pread(file, 4, 0), flush=True), os._exit(0)
+        os.close(is_written), os.waitpid(reader, 0), os._exit(0)
+    print(os.read(traced, 2), flush=True), move()
+    with mmap.mmap(file, 0) as mapped:
+        mapped[:4] = b"data"
+        os.write(is_written, b"x"), os.waitpid(tracer, 0)
+
+
 def timed():
     """wait4(2): a parent is told of all the time that its child has used, in pieces however short."""
     (woken, wake), (done, is_done) = os.pipe(), os.pipe()

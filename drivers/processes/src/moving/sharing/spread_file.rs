@@ -147,7 +147,7 @@ impl Node {
     /// a large file is spread if nobody can write to what he has mapped of it.
     ///
     /// # Errors
-    /// [`Refusal::SharedMemory`]: it is none that can be spread, or why one of those who have it mapped does not stand still.
+    /// [`Refusal::SharedMemory`]: it is none that can be spread, or why one of those who have it mapped or open does not stand still.
     pub(super) async fn spread_file(
         self: &Arc<Node>,
         file: OwnedFd,
@@ -231,24 +231,35 @@ impl Node {
     }
 
     /// Has all who have a file open stand still for a moment, after which they look at their descriptors. Further looks find whom they have
-    /// forked meanwhile. One who is being moved looks when that is done.
+    /// forked meanwhile. One who is being moved, or executes, looks when that is done.
+    ///
+    /// # Errors
+    /// Why another does not stand still at the last look: he would read zeros for pages that are elsewhere.
     async fn tell_holders(self: &Arc<Node>, replica: &Arc<Replica>) -> Result<(), Refusal> {
         const LOOKS: usize = 3;
         let mut told = BTreeSet::new();
-        for _ in 0..LOOKS {
+        for look in 1..=LOOKS {
             let (node, ours) = (self.clone(), replica.clone());
             let holders = self.runtime.spawn_blocking(move || node.holders_of(&ours)).await;
             let holders = holders.map_err(|_| Refusal::ShuttingDown)??;
             let mut telling = JoinSet::new();
             for pid in holders.into_iter().filter(|pid| !told.contains(pid)) {
                 let node = self.clone();
-                let tell = async move { node.freeze(pid).await.ok().map(|_| pid) };
+                let tell = async move { node.freeze(pid).await.map(|_| pid) };
                 telling.spawn_on(tell, &self.runtime);
             }
             if telling.is_empty() {
                 break;
             }
-            told.extend(telling.join_all().await.into_iter().flatten());
+            for outcome in telling.join_all().await {
+                match outcome {
+                    Ok(pid) => drop(told.insert(pid)),
+                    Err(Refusal::Ended | Refusal::NoSuchProcess) => {}
+                    Err(Refusal::AlreadyMoving | Refusal::Starting) => {}
+                    Err(refusal) if look == LOOKS => return Err(refusal),
+                    Err(_) => {}
+                }
+            }
         }
         Ok(())
     }
