@@ -6,6 +6,7 @@
 
 use super::DescriptorImage;
 use super::pages::{ADDRESS_END, OBJECTS_START, PAGE_BYTES};
+use crate::checkpoint::DescriptionLock;
 use crate::files::{Attr, Name};
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -80,6 +81,8 @@ pub struct ResidentImage {
     pub locks: Vec<HeldLock>,
     /// Its descriptions of those files that go by no name; at most [`LOCKS_MAX`].
     pub locked_files: Vec<LockedFile>,
+    /// What its descriptions have locked in memory that goes along; at most [`LOCKS_MAX`].
+    pub memory_locks: Vec<DescriptionLock>,
     /// Of those mappings that have one.
     pub policies: Vec<RangePolicy>,
     /// Guard regions (madvise(2)): start, end; at most [`MAPPINGS_MAX`].

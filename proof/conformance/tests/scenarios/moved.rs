@@ -376,6 +376,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("pages_come_while_threads_discard_others", |lab| odd(lab, "discarding")),
     Scenario::new("guards_discard_what_is_to_come", |lab| odd(lab, "guarded")),
     Scenario::new("own_files_of_proc_stay_locked", |lab| odd(lab, "locked_proc")),
+    Scenario::new("locks_of_descriptions_move_with_memory", |lab| odd(lab, "locked_memory")),
     Scenario::new("hasty_timers_go_on", |lab| odd(lab, "hasty")),
     Scenario::new("guards_cut_no_mapping_short", |lab| odd(lab, "guarded_file")),
     Scenario::new("replaced_files_are_always_there", |lab| contested(lab, "replaced")),

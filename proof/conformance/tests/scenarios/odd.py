@@ -207,6 +207,27 @@ def locked_proc():
     print(attempt(fcntl.flock, open('/proc/self/statm'), fcntl.LOCK_EX | fcntl.LOCK_NB))
     fcntl.flock(held, fcntl.LOCK_UN), move()
 
+def locked_memory():
+    """flock(2), fcntl(2): descriptions of mapped memory, which a child has too, keep their locks until they are closed."""
+    def whole(fd, kind): fcntl.flock(fd, kind | fcntl.LOCK_NB)
+    def part(fd, kind, at): fcntl.fcntl(fd, fcntl.F_OFD_SETLK, struct.pack('4q', kind, at, 2, 0))
+    def look():
+        for fd in files:
+            print([attempt(whole, fd, kind) for kind in (fcntl.LOCK_SH, fcntl.LOCK_EX, fcntl.LOCK_UN)],
+                  [attempt(part, fd, kind, at) for at in range(9) for kind in (fcntl.F_RDLCK, fcntl.F_WRLCK, fcntl.F_UNLCK)])
+    name, mapped, held = f'/dev/shm/locked-{os.urandom(8).hex()}', [], []
+    files = os.memfd_create('locked'), os.open(name, os.O_RDWR | os.O_CREAT)
+    for fd, kind in zip(files, (fcntl.LOCK_SH, fcntl.LOCK_EX)):
+        # Too much to be spread.
+        os.ftruncate(fd, 2 << 20), mapped.append(mmap.mmap(fd, 0))
+        held.append(own := os.open(f'/proc/self/fd/{fd}', os.O_RDWR))
+        whole(own, kind), part(own, fcntl.F_RDLCK, 2), part(own, fcntl.F_WRLCK, 6)
+    told, tell = os.pipe()
+    if not os.fork(): os.close(tell), os.read(told, 1), os._exit(0)
+    try: move(), look(), move(), [os.close(fd) for fd in held], look()
+    finally: os.close(tell), os.wait(), os.unlink(name)
+    look()
+
 def watching():
     """proc(5): the folders of another process stay that one's, as lsns(8) and lsof(8) hold them."""
     child = subprocess.Popen(['cat'], stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0)

@@ -3,6 +3,7 @@
 pub(crate) const CLOSE: u64 = 3;
 pub(crate) const FSTAT: u64 = 5;
 pub(crate) const FCNTL: u64 = 72;
+pub(crate) const FLOCK: u64 = 73;
 pub(crate) const LSEEK: u64 = 8;
 pub(crate) const MMAP: u64 = 9;
 pub(crate) const MPROTECT: u64 = 10;

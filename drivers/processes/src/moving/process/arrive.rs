@@ -374,6 +374,7 @@ impl Maker {
         let (mut batch, mut opened) = restore::descriptors(&opens);
         restore::layout_of(&mut batch, &image.memory);
         restore::late_descriptors(&mut batch, hall.host_pid, &late);
+        restore::memory_locks(&mut batch, &image);
         let mut locks = None;
         if !image.locks.is_empty() {
             let outcomes = self.run_batch(&hall, std::mem::take(&mut batch)).await?;

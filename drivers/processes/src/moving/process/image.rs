@@ -300,6 +300,7 @@ pub(crate) fn describe(
         segments: ipc.segments(&attached),
         locks,
         locked_files: std::mem::take(&mut offer.locked_files),
+        memory_locks: std::mem::take(&mut offer.memory_locks),
         policies: said.policies.clone(),
         guards: protections::guards_of(host_pid, &parked)?,
         keys: parked.iter().fold(0, |keys, thread| keys | thread.keys),

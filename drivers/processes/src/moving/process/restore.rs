@@ -140,6 +140,8 @@ pub(crate) fn check(
         && image.locks.len() <= LOCKS_MAX
         && image.locked_files.len() <= LOCKS_MAX
         && image.locks.iter().all(HeldLock::is_sound)
+        && image.memory_locks.len() <= LOCKS_MAX
+        && image.memory_locks.iter().all(|held| held.lock.is_sound())
         && image.guards.len() <= MAPPINGS_MAX
         && image.late.iter().chain(&image.guards).all(is_run)
         && image.memory.auxv.len() <= 1024
@@ -487,21 +489,43 @@ pub(crate) fn late_descriptors(batch: &mut Batch, host_pid: u32, late: &[Late]) 
     }
 }
 
-/// Locks what the process has locked: `struct flock` from the file's beginning, and no waiting.
+/// Locks what the process has locked, without waiting.
 pub(crate) fn locks(locks: &[HeldLock]) -> Batch {
     const F_SETLK: u64 = 6;
-    const F_RDLCK: u64 = 0;
-    const F_WRLCK: u64 = 1;
     let mut batch = Batch::default();
     for lock in locks {
-        let script = batch.room(1, 40);
-        let is_to_end = lock.last == i64::MAX.cast_unsigned();
-        let length = if is_to_end { 0 } else { lock.last - lock.first + 1 };
-        let kind = if lock.is_exclusive { F_WRLCK } else { F_RDLCK };
-        let flock = script.put_words(&[kind, lock.first, length, 0]);
-        script.must("locking a file", FCNTL, [int(lock.fd), F_SETLK, flock, 0, 0, 0]);
+        lock_part(&mut batch, F_SETLK, lock);
     }
     batch
+}
+
+/// The same for its descriptions of memory. Each who shares one does that; the second changes nothing.
+pub(crate) fn memory_locks(batch: &mut Batch, image: &ResidentImage) {
+    const F_OFD_SETLK: u64 = 37;
+    const LOCK_SH: u64 = 1;
+    const LOCK_EX: u64 = 2;
+    const LOCK_NB: u64 = 4;
+    for held in &image.memory_locks {
+        if held.is_whole {
+            let kind = if held.lock.is_exclusive { LOCK_EX } else { LOCK_SH };
+            let args = [int(held.lock.fd), kind | LOCK_NB, 0, 0, 0, 0];
+            batch.room(1, 0).must("locking a file", FLOCK, args);
+        } else {
+            lock_part(batch, F_OFD_SETLK, &held.lock);
+        }
+    }
+}
+
+/// Adds a command of fcntl(2) with a `struct flock` that counts from the file's beginning.
+fn lock_part(batch: &mut Batch, command: u64, lock: &HeldLock) {
+    const F_RDLCK: u64 = 0;
+    const F_WRLCK: u64 = 1;
+    let script = batch.room(1, 40);
+    let is_to_end = lock.last == i64::MAX.cast_unsigned();
+    let length = if is_to_end { 0 } else { lock.last - lock.first + 1 };
+    let kind = if lock.is_exclusive { F_WRLCK } else { F_RDLCK };
+    let flock = script.put_words(&[kind, lock.first, length, 0]);
+    script.must("locking a file", FCNTL, [int(lock.fd), command, flock, 0, 0, 0]);
 }
 
 /// Gives the first thread, which is the only one, the directories of the image, and what else its threads have in common.

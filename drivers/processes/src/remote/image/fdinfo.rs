@@ -3,7 +3,9 @@
 use super::capture::Unmovable;
 use dunix_linux::Errno;
 use dunix_linux::shortage::or_nothing;
+use dunix_wire::checkpoint::DescriptionLock;
 use dunix_wire::processes::image::EpollMember;
+use dunix_wire::processes::resident::HeldLock;
 
 /// One descriptor of a process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -115,8 +117,20 @@ pub(super) fn part_locks(info: &str) -> Option<Vec<PartLock>> {
     locks(info, "POSIX")
 }
 
+/// The locks of the description that `fd` is of (flock(2), `F_OFD_SETLK`).
+pub(super) fn description_locks(info: &str, fd: i32) -> Option<Vec<DescriptionLock>> {
+    let mut found = Vec::new();
+    for (sort, is_whole) in [("FLOCK", true), ("OFDLCK", false)] {
+        for PartLock { is_exclusive, first, last } in locks(info, sort)? {
+            let lock = HeldLock { fd, is_exclusive, first, last };
+            found.push(DescriptionLock { lock, is_whole });
+        }
+    }
+    Some(found)
+}
+
 /// The locks of a [sort](has_lock) by the descriptor.
-pub(super) fn locks(info: &str, sort: &str) -> Option<Vec<PartLock>> {
+fn locks(info: &str, sort: &str) -> Option<Vec<PartLock>> {
     let lines = info.lines().filter_map(|line| line.strip_prefix("lock:"));
     lines
         .filter(|line| line.split_whitespace().nth(1) == Some(sort))

@@ -17,7 +17,7 @@ use dunix_linux::{Errno, kcmp, notices};
 use dunix_wire::checkpoint::{DescriptionLock, LISTENERS_MAX};
 use dunix_wire::processes::image::DescriptorKind;
 use dunix_wire::processes::rehoming::ListenerImage;
-use dunix_wire::processes::resident::{FileImage, HeldLock, LOCKS_MAX};
+use dunix_wire::processes::resident::{FileImage, LOCKS_MAX};
 use rustix::fs::{FileType, OFlags, SeekFrom, Stat, fcntl_getfl, fstat, lstat, seek};
 use rustix::net::{AddressFamily, getpeername, sockopt};
 use std::cell::OnceCell;
@@ -196,13 +196,7 @@ impl Look<'_> {
             DescriptorKind::OwnFile { file: file.ok_or(Unfit(TOO_MANY))? }
         };
         let locks = self.found.locks.entry(host_pid).or_default();
-        for (sort, is_whole) in [("FLOCK", true), ("OFDLCK", false)] {
-            for found in fdinfo::locks(info, sort).ok_or(Errno::PROTO)? {
-                let fdinfo::PartLock { is_exclusive, first, last } = found;
-                let lock = HeldLock { fd, is_exclusive, first, last };
-                locks.push(DescriptionLock { lock, is_whole });
-            }
-        }
+        locks.extend(fdinfo::description_locks(info, fd).ok_or(Errno::PROTO)?);
         if locks.len() > LOCKS_MAX {
             return Err(Unfit("a file with more locks than an image holds"));
         }

@@ -24,6 +24,8 @@ use std::os::fd::{AsFd, OwnedFd};
 /// Most descriptors that are looked at for all members of an epoll set that have lost their numbers; then its process stays.
 const LOOKS_MAX: usize = 16_384;
 
+const TOO_MANY_LOCKS: &str = "a file with more locks than a move takes along";
+
 /// Kernel objects that are about this node or about memory, and so cannot be left behind.
 const BOUND: [(&[u8], &str); 6] = [
     (b"anon_inode:[io_uring]", "an io_uring, which shares memory with the kernel"),
@@ -52,8 +54,15 @@ impl Capture {
             && let Some(kind) = objects.describe(number, fd, stat)?
         {
             let info = fdinfo::of(self.host_pid, number)?;
-            if ["FLOCK", "OFDLCK", "LEASE"].iter().any(|sort| fdinfo::has_lock(&info, sort)) {
+            let locks = fdinfo::description_locks(&info, number).ok_or(Errno::PROTO)?;
+            // All who have such memory move with it, so nobody gets a lock in between.
+            let can_go = locks.is_empty() || matches!(kind, DescriptorKind::Memory { .. });
+            if !can_go || fdinfo::has_lock(&info, "LEASE") {
                 return Err(unmovable(LOCKED));
+            }
+            self.offer.memory_locks.extend(locks);
+            if self.offer.memory_locks.len() > LOCKS_MAX {
+                return Err(unmovable(TOO_MANY_LOCKS));
             }
             self.take_locks(number, stat, &info)?;
             return Ok(kind);
@@ -246,10 +255,7 @@ impl Capture {
             return Err(Unmovable::Descriptor { fd: number, what: LOCKED });
         }
         if self.offer.locks.len() + locks.len() > LOCKS_MAX {
-            return Err(Unmovable::Descriptor {
-                fd: number,
-                what: "a file with more locks than a move takes along",
-            });
+            return Err(Unmovable::Descriptor { fd: number, what: TOO_MANY_LOCKS });
         }
         self.locked.push((stat.st_dev, stat.st_ino));
         let held = |PartLock { is_exclusive, first, last }| {

@@ -8,6 +8,7 @@ use crate::remote::home::objects::Object;
 use crate::remote::rehoming::Snapshots;
 use dunix_ids::{NodeId, ObjectId};
 use dunix_linux::Errno;
+use dunix_wire::checkpoint::DescriptionLock;
 use dunix_wire::processes::image::DescriptorKind;
 use dunix_wire::processes::resident::{HeldLock, LockedFile};
 use dunix_wire::processes::{DescriptorImage, ProcessesMessage};
@@ -29,6 +30,8 @@ pub(crate) struct Offer {
     pub(crate) locks: Vec<(HeldLock, u64)>,
     /// Descriptions of those files that go by no name.
     pub(crate) locked_files: Vec<LockedFile>,
+    /// Locks of descriptions of memory that goes along.
+    pub(crate) memory_locks: Vec<DescriptionLock>,
     /// An exec closes a socket, or a file with a lock.
     pub(crate) closes_something: bool,
     /// Objects of third nodes that go along.
@@ -51,6 +54,7 @@ impl Offer {
             descriptors,
             locks,
             locked_files: Vec::new(),
+            memory_locks: Vec::new(),
             closes_something,
             passed_on,
             is_announced,
