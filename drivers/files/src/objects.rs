@@ -170,7 +170,7 @@ impl Objects {
     }
 
     fn losses(&self) -> MutexGuard<'_, Losses> {
-        self.losses.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.losses)
     }
 
     fn made(&self) -> MutexGuard<'_, BTreeSet<Ino>> {
