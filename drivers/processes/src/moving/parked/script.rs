@@ -220,18 +220,36 @@ pub(crate) fn collect(hall: &Hall, script: &Script) -> Result<Outcome, Refusal> 
         .collect();
     for ((call, result), doing) in script.calls.iter().zip(&results).zip(&script.labels) {
         if call.flags & CALL_STOP_ON_ERROR != 0 && (-4095..0).contains(result) {
-            return Err(match (errno_by_number(result.unsigned_abs()), call.nr) {
-                (Errno::NOENT, OPENAT | CHDIR | CHROOT) => {
-                    Refusal::Renamed { what: "a file that it uses".into() }
-                }
-                (errno, _) => host(errno, doing),
-            });
+            return Err(refusal(errno_by_number(result.unsigned_abs()), call.nr, doing));
         }
     }
     Ok(Outcome { results, data })
 }
 
+/// What the failure of a call means. A name may be nothing's by now, or of another kind: `EREMOTE` is a FIFO's answer.
+fn refusal(errno: Errno, nr: u64, doing: &str) -> Refusal {
+    match (errno, nr) {
+        (Errno::NOENT | Errno::NOTDIR | Errno::ISDIR | Errno::REMOTE, OPENAT | CHDIR | CHROOT) => {
+            Refusal::Renamed { what: "a file that it uses".into() }
+        }
+        _ => host(errno, doing),
+    }
+}
+
 /// A failure of the host.
 pub(crate) fn host(errno: Errno, doing: &str) -> Refusal {
     Refusal::Host { errno: crate::call::wire_errno(errno), doing: Refusal::text(doing) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_of_another_kind_has_been_renamed() {
+        for errno in [Errno::REMOTE, Errno::NOTDIR, Errno::ISDIR] {
+            assert!(matches!(refusal(errno, OPENAT, ""), Refusal::Renamed { .. }));
+        }
+        assert!(matches!(refusal(Errno::MFILE, OPENAT, ""), Refusal::Host { .. }));
+    }
 }
