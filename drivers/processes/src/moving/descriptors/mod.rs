@@ -6,6 +6,7 @@
 //! - [`socket_pairs`] - socket pairs, with what is in them
 //! - [`connections`] - connected sockets, whose bytes follow
 //! - [`files`] - files whose offset they share
+//! - [`handles`] - handles that have stayed behind are taken back
 //! - [`lookups`] - files that are read are looked up ahead
 //! - [`written_files`] - files that are written are opened side by side
 //! - [`locked_files`] - locked files without a name are opened by their numbers
@@ -14,6 +15,7 @@
 
 pub(super) mod connections;
 pub(super) mod files;
+pub(super) mod handles;
 pub(super) mod joined_pipes;
 pub(super) mod locked_files;
 mod lookups;

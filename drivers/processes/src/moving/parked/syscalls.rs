@@ -16,6 +16,7 @@ pub(crate) const MADVISE: u64 = 28;
 pub(crate) const SHMAT: u64 = 30;
 pub(crate) const GETITIMER: u64 = 36;
 pub(crate) const SETITIMER: u64 = 38;
+pub(crate) const RECVMSG: u64 = 47;
 pub(crate) const CHDIR: u64 = 80;
 pub(crate) const FCHDIR: u64 = 81;
 pub(crate) const UMASK: u64 = 95;

@@ -18,7 +18,7 @@ use crate::moving::checkpoint::load::Given;
 use crate::moving::checkpoint::{dump, rights};
 use crate::moving::control::admission::Room;
 use crate::moving::descriptors::written_files::Written;
-use crate::moving::descriptors::{locked_files, sigio, thread_files};
+use crate::moving::descriptors::{handles, locked_files, sigio, thread_files};
 use crate::moving::memory::dirty_tracking::held_by;
 use crate::moving::memory::draft::{Laid, kept, not_kept};
 use crate::moving::memory::pages::Sink;
@@ -363,15 +363,18 @@ impl Maker {
                 staged.map(|bytes| (bytes, pages)).map_err(not_staged)
             })
         };
-        let (Rebuilt { descriptors, numbers, opens, table, relays, late }, written) = rebuilt?;
+        let (Rebuilt { mut descriptors, numbers, opens, table, relays, late }, written) = rebuilt?;
         let remote = table.descriptors();
         (self.particulars.remote_fds, self.high_fds) =
             (bits(&remote), high_bits(&remote).map_or(Vec::new(), Vec::from));
         self.particulars.flags = if table.has_connections() { HAS_CONNECTIONS } else { 0 };
+        let wrapped = handles::wrap(&mut descriptors, &numbers);
+        let wrapped = wrapped.map_err(|errno| host(errno, "sending handles"))?;
         hall.offer_descriptors(descriptors.into_iter().zip(numbers).collect());
         hall.lend_descriptors(written.as_ref().map(Written::lend).unwrap_or_default());
         let own = shell.capabilities;
         let (mut batch, mut opened) = restore::descriptors(&opens);
+        handles::receive(&mut batch, &wrapped, &image.descriptors);
         restore::layout_of(&mut batch, &image.memory);
         restore::late_descriptors(&mut batch, hall.host_pid, &late);
         restore::memory_locks(&mut batch, &image);
