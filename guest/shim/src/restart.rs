@@ -175,6 +175,7 @@ pub(crate) unsafe fn step(
         {
             Some(End { result: NOT_BEGUN, is_cut: false })
         }
+        None if socket::is_send(request.nr) && !socket::try_settle(thread, request) => None,
         // SAFETY: forwarded from the caller.
         Some(Attempt::Here(0)) | None => unsafe {
             turn(thread, &socket::for_host(request), earlier)

@@ -208,8 +208,26 @@ fn prepare_send(thread: &Thread, context: &Context, number: u64, args: [u64; 6])
 
 /// Whether a call sends to a port of which this node has not asked.
 pub(crate) fn is_unsettled(number: u64, args: [u64; 6]) -> bool {
+    is_send(number) && find_unsettled(number, args, Some).is_some()
+}
+
+/// Whether a call sends, and may name addresses.
+pub(crate) fn is_send(number: u64) -> bool {
     matches!(number, nr::SENDTO | nr::SENDMSG | nr::SENDMMSG)
-        && find_unsettled(number, args, Some).is_some()
+}
+
+/// Asks about the ports of such a call, which may have begun at another node. Returns whether the process has stayed meanwhile.
+#[inline(never)] // Its room would be on the stack of every call.
+pub(crate) fn try_settle(thread: &Thread, request: &Request) -> bool {
+    let parks = park::count();
+    if has_daemon() {
+        let mask = uninterruptible::mask(thread, request.mask);
+        // Without an answer datagrams are lost, as any may be.
+        let _ = find_unsettled(request.nr, request.args, |port| {
+            ring_until_done(thread, mask, OP_SEND, [u64::from(port), 0, 0, 0]).err()
+        });
+    }
+    park::count() == parks
 }
 
 /// The first thing that `visit` finds of the ports that a call sends to and of which this node has not asked.
