@@ -41,7 +41,7 @@ pub const NAMED_MAX: usize = 16384;
 /// Most listeners of an image, and most descriptors that one process has of them.
 pub const LISTENERS_MAX: usize = 256;
 /// Most options of one, each of which costs the daemon a call; more than are ever kept.
-const SETTINGS_MAX: usize = 64;
+const SETTINGS_MAX: usize = 256;
 
 /// What a section holds.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

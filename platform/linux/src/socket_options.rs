@@ -1,7 +1,7 @@
 //! What a program can have set of a TCP or UDP socket before it binds it (socket(7), ip(7), ipv6(7), tcp(7), udp(7)), so that another
 //! socket can take its place.
 //!
-//! Listed is what can be asked back, needs no right, and is a plain value.
+//! Listed is what can be asked back, needs no right, and is a plain value or a short filter.
 
 use crate::{Errno, Result, check};
 use libc::{IPPROTO_IP, IPPROTO_IPV6, IPPROTO_TCP, IPPROTO_UDP, SOL_SOCKET};
@@ -13,14 +13,24 @@ use std::time::Duration;
 /// An option's level, its name and its value, as setsockopt(2) takes them.
 pub type Setting = (i32, i32, Vec<u8>);
 
-/// Most bytes of a listed option (`struct timeval`, `TCP_CA_NAME_MAX`).
-const VALUE_BYTES_MAX: usize = 16;
+/// Most bytes of a listed option (`IP_OPTIONS`).
+const VALUE_BYTES_MAX: usize = 40;
+/// Most instructions of a filter that is told, and the bytes of each. With more a socket [has more than settings](has_only_settings).
+const INSTRUCTIONS_MAX: u16 = 256;
+const INSTRUCTION_BYTES: usize = 8;
 /// Most groups that [`peer_of`] tells; with more it tells nothing.
 const GROUPS_MAX: usize = 4096;
 /// Where `tcpi_min_rtt` is in `struct tcp_info`.
 const MIN_RTT_AT: usize = 148;
 
-const LISTED: [(i32, &[i32]); 5] = [
+/// `SO_ATTACH_FILTER` and `SO_GET_FILTER`. As a [`Setting`] its value is the instructions.
+const FILTER: (i32, i32) = (SOL_SOCKET, 26);
+/// What keeps packets out, and is listed before all else: that, the device, `IP_MINTTL` and `IPV6_MINHOPCOUNT`.
+const GUARDS: [(i32, i32); 4] =
+    [FILTER, (SOL_SOCKET, libc::SO_BINDTODEVICE), (IPPROTO_IP, 21), (IPPROTO_IPV6, 73)];
+
+/// In the order in which they are set.
+const LISTED: [(i32, &[i32]); 6] = [
     (
         SOL_SOCKET,
         &[
@@ -37,6 +47,26 @@ const LISTED: [(i32, &[i32]); 5] = [
             libc::SO_SNDTIMEO,
             libc::SO_TIMESTAMP,
             libc::SO_TIMESTAMPNS,
+            5,  // SO_DONTROUTE
+            11, // SO_NO_CHECK
+            37, // SO_TIMESTAMPING
+            40, // SO_RXQ_OVFL
+            41, // SO_WIFI_STATUS
+            42, // SO_PEEK_OFF
+            43, // SO_NOFCS
+            44, // SO_LOCK_FILTER
+            45, // SO_SELECT_ERR_QUEUE
+            46, // SO_BUSY_POLL
+            47, // SO_MAX_PACING_RATE
+            60, // SO_ZEROCOPY
+            61, // SO_TXTIME
+            63, // SO_TIMESTAMP_NEW
+            64, // SO_TIMESTAMPNS_NEW
+            65, // SO_TIMESTAMPING_NEW
+            74, // SO_TXREHASH
+            75, // SO_RCVMARK
+            82, // SO_RCVPRIORITY
+            83, // SO_PASSRIGHTS
         ],
     ),
     (
@@ -52,6 +82,19 @@ const LISTED: [(i32, &[i32]); 5] = [
             libc::IP_FREEBIND,
             libc::IP_MULTICAST_TTL,
             libc::IP_MULTICAST_LOOP,
+            4,  // IP_OPTIONS
+            6,  // IP_RECVOPTS
+            7,  // IP_RETOPTS
+            18, // IP_PASSSEC
+            20, // IP_RECVORIGDSTADDR
+            23, // IP_CHECKSUM
+            24, // IP_BIND_ADDRESS_NO_PORT
+            25, // IP_RECVFRAGSIZE
+            26, // IP_RECVERR_RFC4884
+            32, // IP_MULTICAST_IF
+            49, // IP_MULTICAST_ALL
+            50, // IP_UNICAST_IF
+            51, // IP_LOCAL_PORT_RANGE
         ],
     ),
     (
@@ -65,6 +108,29 @@ const LISTED: [(i32, &[i32]); 5] = [
             libc::IPV6_RECVERR,
             libc::IPV6_RECVHOPLIMIT,
             libc::IPV6_RECVTCLASS,
+            2,  // IPV6_2292PKTINFO
+            3,  // IPV6_2292HOPOPTS
+            4,  // IPV6_2292DSTOPTS
+            5,  // IPV6_2292RTHDR
+            8,  // IPV6_2292HOPLIMIT
+            11, // IPV6_FLOWINFO
+            17, // IPV6_MULTICAST_IF
+            18, // IPV6_MULTICAST_HOPS
+            19, // IPV6_MULTICAST_LOOP
+            29, // IPV6_MULTICAST_ALL
+            30, // IPV6_ROUTER_ALERT_ISOLATE
+            31, // IPV6_RECVERR_RFC4884
+            33, // IPV6_FLOWINFO_SEND
+            53, // IPV6_RECVHOPOPTS
+            56, // IPV6_RECVRTHDR
+            58, // IPV6_RECVDSTOPTS
+            60, // IPV6_RECVPATHMTU
+            62, // IPV6_DONTFRAG
+            70, // IPV6_AUTOFLOWLABEL
+            72, // IPV6_ADDR_PREFERENCES
+            74, // IPV6_RECVORIGDSTADDR
+            76, // IPV6_UNICAST_IF
+            77, // IPV6_RECVFRAGSIZE
         ],
     ),
     (
@@ -81,9 +147,34 @@ const LISTED: [(i32, &[i32]); 5] = [
             libc::TCP_USER_TIMEOUT,
             libc::TCP_FASTOPEN,
             libc::TCP_NOTSENT_LOWAT,
+            7,  // TCP_SYNCNT
+            8,  // TCP_LINGER2
+            10, // TCP_WINDOW_CLAMP
+            16, // TCP_THIN_LINEAR_TIMEOUTS
+            27, // TCP_SAVE_SYN
+            30, // TCP_FASTOPEN_CONNECT
+            33, // TCP_FASTOPEN_KEY
+            34, // TCP_FASTOPEN_NO_COOKIE
+            36, // TCP_INQ
+            37, // TCP_TX_DELAY
+            44, // TCP_RTO_MAX_MS
+            45, // TCP_RTO_MIN_US
+            46, // TCP_DELACK_MAX_US
         ],
     ),
-    (IPPROTO_UDP, &[libc::UDP_SEGMENT, libc::UDP_GRO]),
+    (
+        IPPROTO_UDP,
+        &[
+            libc::UDP_SEGMENT,
+            libc::UDP_GRO,
+            1,   // UDP_CORK
+            100, // UDP_ENCAP
+            101, // UDP_NO_CHECK6_TX
+            102, // UDP_NO_CHECK6_RX
+        ],
+    ),
+    // `IP_TOS` changes it.
+    (SOL_SOCKET, &[libc::SO_PRIORITY]),
 ];
 
 /// The listed options in which a socket differs from a new one of its kind.
@@ -98,7 +189,35 @@ pub fn settings_of(socket: BorrowedFd<'_>) -> Result<Vec<Setting>> {
         let is_set = get(new.as_fd(), level, name).as_ref() != Ok(&value);
         is_set.then(|| (level, name, as_it_was_set((level, name), value)))
     };
-    Ok(listed().filter_map(differs).collect())
+    let its = listed().filter(|(level, _)| family != AddressFamily::UNIX || *level == SOL_SOCKET);
+    Ok(its.filter_map(differs).collect())
+}
+
+/// Whether a new socket with its [settings](settings_of) would do for it. Not so with a layer (`TCP_ULP`), or with what the kernel does not tell
+/// but for the memory that it takes: keys (`TCP_MD5SIG`), groups of multicast, headers of IPv6, a filter of bpf(2).
+#[must_use]
+pub fn has_only_settings(socket: BorrowedFd<'_>) -> bool {
+    const TCP_ULP: i32 = 31;
+    let of_successor = || -> Result<u32> {
+        let (family, kind) = (sockopt::socket_domain(socket)?, sockopt::socket_type(socket)?);
+        let new = socket_with(family, kind, SocketFlags::CLOEXEC, None)?;
+        set_all(new.as_fd(), &settings_of(socket)?)?;
+        Ok(option_memory(new.as_fd()))
+    };
+    let bytes = option_memory(socket);
+    get(socket, IPPROTO_TCP, TCP_ULP).unwrap_or_default().is_empty()
+        && (bytes == 0 || of_successor().is_ok_and(|its| its >= bytes))
+}
+
+/// Sets options of a new socket, but for those that this kernel lacks, such as a way to control congestion.
+///
+/// # Errors
+/// As [`set`], for one that keeps packets out.
+pub fn set_all(socket: BorrowedFd<'_>, settings: &[Setting]) -> Result<()> {
+    settings.iter().try_for_each(|setting| match set(socket, setting) {
+        Err(errno) if GUARDS.contains(&(setting.0, setting.1)) => Err(errno),
+        _ => Ok(()),
+    })
 }
 
 /// Sets an option.
@@ -108,6 +227,9 @@ pub fn settings_of(socket: BorrowedFd<'_>) -> Result<Vec<Setting>> {
 pub fn set(socket: BorrowedFd<'_>, (level, name, value): &Setting) -> Result<()> {
     if !listed().any(|option| option == (*level, *name)) {
         return Err(Errno::NOPROTOOPT);
+    }
+    if (*level, *name) == FILTER {
+        return attach_filter(socket, value);
     }
     set_plain(socket, (*level, *name), value)
 }
@@ -137,12 +259,10 @@ pub fn refuse_descriptors(socket: BorrowedFd<'_>) {
 /// Whether a socket has a filter (`SO_ATTACH_FILTER`, `SO_ATTACH_BPF`): one that took its place would let in what it keeps out.
 #[must_use]
 pub fn has_filter(socket: BorrowedFd<'_>) -> bool {
-    const SO_GET_FILTER: i32 = 26;
     let (raw, nowhere) = (socket.as_raw_fd(), std::ptr::null_mut());
     let mut length: libc::socklen_t = 0;
     // SAFETY: given no room, the kernel writes the filter's length only.
-    let told =
-        unsafe { libc::getsockopt(raw, SOL_SOCKET, SO_GET_FILTER, nowhere, &raw mut length) };
+    let told = unsafe { libc::getsockopt(raw, FILTER.0, FILTER.1, nowhere, &raw mut length) };
     // One of bpf(2) is not told.
     told != 0 || length != 0
 }
@@ -231,7 +351,36 @@ static PACER: LazyLock<Option<String>> = LazyLock::new(|| {
 });
 
 fn listed() -> impl Iterator<Item = (i32, i32)> {
-    LISTED.into_iter().flat_map(|(level, names)| names.iter().map(move |name| (level, *name)))
+    let others =
+        LISTED.into_iter().flat_map(|(level, names)| names.iter().map(move |name| (level, *name)));
+    GUARDS.into_iter().chain(others)
+}
+
+/// The bytes that the kernel has taken for a socket's options (`SK_MEMINFO_OPTMEM`).
+fn option_memory(socket: BorrowedFd<'_>) -> u32 {
+    const SO_MEMINFO: i32 = 55;
+    const OPTMEM: usize = 6;
+    let info = get(socket, SOL_SOCKET, SO_MEMINFO).unwrap_or_default();
+    info.as_chunks::<4>().0.get(OPTMEM).copied().map_or(0, u32::from_ne_bytes)
+}
+
+fn filter_of(socket: BorrowedFd<'_>) -> Result<Vec<u8>> {
+    let mut code = vec![0_u8; usize::from(INSTRUCTIONS_MAX) * INSTRUCTION_BYTES];
+    let mut count = libc::socklen_t::from(INSTRUCTIONS_MAX);
+    let (raw, at) = (socket.as_raw_fd(), code.as_mut_ptr().cast());
+    // SAFETY: the kernel writes so many instructions at most, for which there is room, and their count.
+    check(unsafe { libc::getsockopt(raw, FILTER.0, FILTER.1, at, &raw mut count) }.into())?;
+    code.truncate(count as usize * INSTRUCTION_BYTES);
+    Ok(code)
+}
+
+fn attach_filter(socket: BorrowedFd<'_>, code: &[u8]) -> Result<()> {
+    let len = u16::try_from(code.len() / INSTRUCTION_BYTES).map_err(|_| Errno::INVAL)?;
+    let program = libc::sock_fprog { len, filter: code.as_ptr().cast_mut().cast() };
+    let bytes = libc::socklen_t::try_from(size_of_val(&program)).map_err(|_| Errno::INVAL)?;
+    let (raw, at) = (socket.as_raw_fd(), (&raw const program).cast());
+    // SAFETY: the kernel reads the structure and the instructions that it counts, which `code` has.
+    check(unsafe { libc::setsockopt(raw, FILTER.0, FILTER.1, at, bytes) }.into()).map(drop)
 }
 
 /// The kernel doubles the sizes of buffers.
@@ -246,6 +395,7 @@ fn as_it_was_set(option: (i32, i32), value: Vec<u8>) -> Vec<u8> {
 
 fn get(socket: BorrowedFd<'_>, level: i32, name: i32) -> Result<Vec<u8>> {
     let room = match (level, name) {
+        FILTER => return filter_of(socket),
         // Of this one the kernel tells nothing to who has more room.
         (SOL_SOCKET, libc::SO_NETNS_COOKIE) => size_of::<u64>(),
         (IPPROTO_TCP, libc::TCP_INFO) => MIN_RTT_AT + size_of::<u32>(),
@@ -283,6 +433,20 @@ mod tests {
         settings.iter().for_each(|setting| set(second.as_fd(), setting).unwrap());
         assert_eq!(settings_of(second.as_fd()), Ok(settings));
         assert_eq!(sockopt::socket_recv_buffer_size(&second), Ok(40_000));
+    }
+
+    #[test]
+    fn what_keeps_packets_out_goes_along_or_is_noticed() {
+        let socket = rustix::net::socket(AddressFamily::INET, SocketType::DGRAM, None).unwrap();
+        let drop_all = [6_u8, 0, 0, 0, 0, 0, 0, 0];
+        let device = |name: &[u8]| (SOL_SOCKET, libc::SO_BINDTODEVICE, name.to_vec());
+        assert_eq!(set_all(socket.as_fd(), &[device(b"no/such")]), Err(Errno::NODEV));
+        let settings = vec![(FILTER.0, FILTER.1, drop_all.to_vec()), device(b"lo\0")];
+        set_all(socket.as_fd(), &settings).unwrap();
+        assert_eq!(settings_of(socket.as_fd()), Ok(settings));
+        assert!(has_only_settings(socket.as_fd()));
+        attach_filter(socket.as_fd(), &drop_all.repeat(usize::from(INSTRUCTIONS_MAX) + 1)).unwrap();
+        assert!(!has_only_settings(socket.as_fd()));
     }
 
     #[test]

@@ -243,6 +243,9 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("who_comes_to_his_terminal_stops_for_input", |lab| {
         same_here(lab, include_str!("barred.py"), "")
     }),
+    Scenario::new("who_shares_a_port_keeps_his_options", |lab| retained(lab, "options")),
+    Scenario::new("handles_on_removed_files_come_back", |lab| retained(lab, "handles")),
+    Scenario::new("who_comes_to_his_socket_sends_on", |lab| retained(lab, "messages")),
     Scenario::new("given_up_locks_close_no_circle", |lab| carried(lab, "circles")),
     Scenario::new("spread_memory_grows", |lab| carried_here(lab, "grows")),
     Scenario::new("names_lead_to_what_is_mapped", |lab| carried_here(lab, "named")),
@@ -540,6 +543,10 @@ pub(super) fn same_here(lab: &Lab, program: &str, case: &str) -> Verdict {
 
 fn unnamed(lab: &Lab, case: &str) -> Verdict {
     same_here(lab, include_str!("unnamed.py"), case)
+}
+
+fn retained(lab: &Lab, case: &str) -> Verdict {
+    same_here(lab, include_str!("retained.py"), case)
 }
 
 fn idioms(lab: &Lab, case: &str) -> Verdict {

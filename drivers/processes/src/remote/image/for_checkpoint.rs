@@ -12,7 +12,7 @@ use crate::node::Node;
 use crate::remote::Holders;
 use crate::remote::rehoming::listener_image;
 use dunix_ids::Pid;
-use dunix_linux::socket_options::has_filter;
+use dunix_linux::socket_options::has_only_settings;
 use dunix_linux::{Errno, kcmp, notices};
 use dunix_wire::checkpoint::{DescriptionLock, LISTENERS_MAX};
 use dunix_wire::processes::image::DescriptorKind;
@@ -137,7 +137,9 @@ impl Look<'_> {
             _ if is_connected => Some("a connection that an image cannot hold with its other end"),
             AddressFamily::UNIX => Some("a socket of unix(7) that is not one of a pair"),
             _ if open.flags.contains(OFlags::ASYNC) => Some("a socket that signals (O_ASYNC)"),
-            _ if has_filter(fd.as_fd()) => Some("a socket with a filter"),
+            _ if !has_only_settings(fd.as_fd()) => {
+                Some("a socket with options that cannot be read")
+            }
             _ if self.listeners == LISTENERS_MAX => Some("one socket more than an image holds"),
             _ => None,
         };

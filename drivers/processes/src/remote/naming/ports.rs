@@ -120,6 +120,7 @@ impl Node {
     pub(crate) fn as_unbound(&self, socket: &OwnedFd) -> Result<UnboundSocket> {
         let is_datagram = match sockopt::socket_protocol(socket)? {
             _ if socket_options::is_of_another_network(socket.as_fd()) => Err(Errno::ADDRINUSE),
+            _ if !socket_options::has_only_settings(socket.as_fd()) => Err(Errno::ADDRINUSE),
             Some(ipproto::TCP) => Ok(false),
             Some(ipproto::UDP) => Ok(true),
             _ => Err(Errno::ADDRINUSE),
@@ -181,10 +182,7 @@ impl Node {
             Some(Uid::from_raw(id(wanted.uid)?)),
             Some(Gid::from_raw(id(wanted.gid)?)),
         )?;
-        for setting in &wanted.settings {
-            // This kernel may lack one, such as a way to control congestion.
-            let _ = socket_options::set(socket.as_fd(), setting);
-        }
+        socket_options::set_all(socket.as_fd(), &wanted.settings)?;
         Ok(socket)
     }
 

@@ -27,7 +27,7 @@ use dunix_guest_abi::doorbell::{
     CONNECT_AT_ONCE, CONNECT_WITH_CREDENTIALS, CONNECTED_ITSELF, RemoteCall,
 };
 use dunix_ids::{Ino, NodeId, Pid};
-use dunix_linux::socket_options::{is_of_another_network, set, settings_of};
+use dunix_linux::socket_options::{is_of_another_network, set_all, settings_of};
 use dunix_linux::stand_in::connect_as_process;
 use dunix_linux::{Errno, Result, messages, place};
 use dunix_transport::{Mesh, PATIENCE};
@@ -496,7 +496,7 @@ fn connect_as(
         sockopt::set_socket_timeout(&socket, sockopt::Timeout::Send, Some(span))?;
     }
     sockopt::set_socket_passcred(&socket, wish.wants_credentials)?;
-    wish.settings.iter().try_for_each(|setting| set(socket.as_fd(), setting))?;
+    set_all(socket.as_fd(), &wish.settings)?;
     if wish.is_for_letter {
         // How long a datagram may be its sender's own socket has judged.
         sockopt::set_socket_send_buffer_size(&socket, DATAGRAM_BYTES_MAX)?;

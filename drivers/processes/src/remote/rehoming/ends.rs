@@ -2,7 +2,7 @@
 //!
 //! They are the next kernel's own, so that it answers for them and lists them, and a process that comes there gets its socket itself.
 //!
-//! Refuses: what could get no relay now, abstract names, which cannot be shown without having them, a guest's own network, and a socket whose close
+//! Refuses: what could get no relay now, abstract names, which cannot be shown without having them, a guest's own network, options that cannot be read, and a socket whose close
 //! drops bytes (`SO_LINGER` of 0).
 
 use super::images::address_of;
@@ -34,8 +34,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// `TCP_MAXSEG`, which of a connection is not what was set.
-const SEGMENT_BYTES: (i32, i32) = (6, 2);
+/// `TCP_MAXSEG` and `TCP_WINDOW_CLAMP`, which of a connection are not what was set.
+const MEASURED: [(i32, i32); 2] = [(6, 2), (6, 10)];
 /// Those of an address that has only its family.
 const UNNAMED_BYTES: u32 = 2;
 
@@ -78,6 +78,7 @@ fn canonical(name: SocketAddr) -> SocketAddr {
 pub(super) fn image(node: &Node, socket: &OwnedFd, holder: NodeId) -> Option<ConnectedImage> {
     let plain = socket_image(node, socket, &fstat(socket).ok()?).ok()??;
     if socket_options::is_of_another_network(socket.as_fd())
+        || !socket_options::has_only_settings(socket.as_fd())
         || sockopt::socket_linger(socket).ok()? == Some(Duration::ZERO)
     {
         return None;
@@ -87,7 +88,7 @@ pub(super) fn image(node: &Node, socket: &OwnedFd, holder: NodeId) -> Option<Con
         None => EndNames::Unix(unix_names(node, socket)?),
     };
     let mut settings = socket_options::settings_of(socket.as_fd()).ok()?;
-    settings.retain(|(level, name, _)| (*level, *name) != SEGMENT_BYTES);
+    settings.retain(|(level, name, _)| !MEASURED.contains(&(*level, *name)));
     let (number, owner) = (plain.number, [plain.uid, plain.gid]);
     Some(ConnectedImage { holder, names, settings, number, owner })
 }
