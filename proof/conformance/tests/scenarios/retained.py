@@ -22,6 +22,9 @@ def options():
     for option, value in wanted.items(): second.setsockopt(*option, value)
     second.bind(address), second.settimeout(20), first.sendto(b'filtered', address)
     print(second.recv(9), [second.getsockopt(*option, 16) for option in wanted])
+    member = socket(AF_INET, SOCK_DGRAM)
+    member.setsockopt(IPPROTO_IP, IP_ADD_MEMBERSHIP, inet_aton('239.1.2.3') + inet_aton('127.0.0.1'))
+    member.bind(('127.0.0.3', address[1]))
 
 def handles():
     """open(2), O_PATH: of what has been removed."""

@@ -113,14 +113,17 @@ impl Node {
     fn unbound(&self, socket: &OwnedFd) -> Result<UnboundSocket> {
         let described = self.as_unbound(socket)?;
         let port = SocketAddr::try_from(getsockname(socket)?)?.port();
-        if port == 0 { Ok(described) } else { Err(Errno::INVAL) }
+        (port == 0).then_some(()).ok_or(Errno::INVAL)?;
+        // Groups of multicast may be lost; keys and filters keep packets out.
+        let may_lose = described.is_datagram && !socket_options::has_filter(socket.as_fd());
+        let fits = may_lose || socket_options::has_only_settings(socket.as_fd());
+        fits.then_some(described).ok_or(Errno::ADDRINUSE)
     }
 
-    /// The same, whether or not it is bound.
+    /// The same, whether or not it is bound or has options that cannot be read.
     pub(crate) fn as_unbound(&self, socket: &OwnedFd) -> Result<UnboundSocket> {
         let is_datagram = match sockopt::socket_protocol(socket)? {
             _ if socket_options::is_of_another_network(socket.as_fd()) => Err(Errno::ADDRINUSE),
-            _ if !socket_options::has_only_settings(socket.as_fd()) => Err(Errno::ADDRINUSE),
             Some(ipproto::TCP) => Ok(false),
             Some(ipproto::UDP) => Ok(true),
             _ => Err(Errno::ADDRINUSE),

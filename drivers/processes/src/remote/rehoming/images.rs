@@ -181,6 +181,7 @@ pub(super) fn name_in_tree(node: &Arc<Node>, stat: &Stat, shown: Vec<u8>) -> Opt
 }
 
 pub(in crate::remote) fn listener_image(node: &Node, socket: &OwnedFd) -> Option<ListenerImage> {
+    socket_options::has_only_settings(socket.as_fd()).then_some(())?;
     let unbound = node.as_unbound(socket).ok()?;
     let backlog = if unbound.is_datagram { 0 } else { socket_options::backlog(socket.as_fd())? };
     Some(ListenerImage {
