@@ -1,7 +1,8 @@
 //! What a program can have set of a TCP or UDP socket before it binds it (socket(7), ip(7), ipv6(7), tcp(7), udp(7)), so that another
 //! socket can take its place.
 //!
-//! Listed is what can be asked back, needs no right, and is a plain value or a short filter.
+//! Listed is what can be asked back, needs no right, and is a plain value or a short filter. Some values do need one (`SO_PRIORITY`,
+//! `IP_OPTIONS`): who sets them for others has `CAP_NET_ADMIN` and `CAP_NET_RAW` [put aside](crate::capabilities::put_aside).
 
 use crate::{Errno, Result, check};
 use libc::{IPPROTO_IP, IPPROTO_IPV6, IPPROTO_TCP, IPPROTO_UDP, SOL_SOCKET};
@@ -223,13 +224,14 @@ pub fn set_all(socket: BorrowedFd<'_>, settings: &[Setting]) -> Result<()> {
 /// Sets an option.
 ///
 /// # Errors
-/// `ENOPROTOOPT` if it is not listed, else what setsockopt(2) reports.
+/// `ENOPROTOOPT` if it is not listed, `EINVAL` for a longer filter than is ever told, else what setsockopt(2) reports.
 pub fn set(socket: BorrowedFd<'_>, (level, name, value): &Setting) -> Result<()> {
     if !listed().any(|option| option == (*level, *name)) {
         return Err(Errno::NOPROTOOPT);
     }
     if (*level, *name) == FILTER {
-        return attach_filter(socket, value);
+        let is_short = value.len() <= usize::from(INSTRUCTIONS_MAX) * INSTRUCTION_BYTES;
+        return if is_short { attach_filter(socket, value) } else { Err(Errno::INVAL) };
     }
     set_plain(socket, (*level, *name), value)
 }
@@ -445,7 +447,9 @@ mod tests {
         set_all(socket.as_fd(), &settings).unwrap();
         assert_eq!(settings_of(socket.as_fd()), Ok(settings));
         assert!(has_only_settings(socket.as_fd()));
-        attach_filter(socket.as_fd(), &drop_all.repeat(usize::from(INSTRUCTIONS_MAX) + 1)).unwrap();
+        let long = (FILTER.0, FILTER.1, drop_all.repeat(usize::from(INSTRUCTIONS_MAX) + 1));
+        assert_eq!(set(socket.as_fd(), &long), Err(Errno::INVAL));
+        attach_filter(socket.as_fd(), &long.2).unwrap();
         assert!(!has_only_settings(socket.as_fd()));
     }
 

@@ -368,7 +368,12 @@ impl Maker {
         (self.particulars.remote_fds, self.high_fds) =
             (bits(&remote), high_bits(&remote).map_or(Vec::new(), Vec::from));
         self.particulars.flags = if table.has_connections() { HAS_CONNECTIONS } else { 0 };
-        let wrapped = handles::wrap(&mut descriptors, &numbers);
+        // What is restored has left none behind, and gets numbers that its image does not list.
+        let wrapped = if self.given.is_some() {
+            Ok(Vec::new())
+        } else {
+            handles::wrap(&mut descriptors, &numbers)
+        };
         let wrapped = wrapped.map_err(|errno| host(errno, "sending handles"))?;
         hall.offer_descriptors(descriptors.into_iter().zip(numbers).collect());
         hall.lend_descriptors(written.as_ref().map(Written::lend).unwrap_or_default());
