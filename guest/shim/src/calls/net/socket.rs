@@ -220,7 +220,8 @@ pub(crate) fn is_send(number: u64) -> bool {
 #[inline(never)] // Its room would be on the stack of every call.
 pub(crate) fn try_settle(thread: &Thread, request: &Request) -> bool {
     let parks = park::count();
-    if has_daemon() {
+    // Who has never moved has asked here.
+    if parks != 0 && has_daemon() {
         let mask = uninterruptible::mask(thread, request.mask);
         // Without an answer datagrams are lost, as any may be.
         let _ = find_unsettled(request.nr, request.args, |port| {
