@@ -92,3 +92,16 @@ os.unlink("d/kept"); os.close(kept); assert open(there + "d/again").read() == "c
 "#;
     run("files_without_a_name_can_be_given_one", script, 1);
 }
+
+/// unlink(2): a file goes with its last descriptor, also if that was opened when it had no name any more.
+#[test]
+fn a_removed_file_that_is_opened_again_goes() {
+    let script = r#"
+import os, sys
+for path in "here", sys.argv[1] + "/there":
+    first = os.open(path, os.O_CREAT | os.O_RDWR, 0o600)
+    os.write(first, b"data"); os.fsync(first); os.unlink(path)
+    assert open(f"/proc/self/fd/{first}").read() == "data"
+"#;
+    run("a_removed_file_that_is_opened_again_goes", script, 0);
+}

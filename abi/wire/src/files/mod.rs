@@ -543,7 +543,8 @@ pub struct FileAnswer {
     pub result: Result<FileReply, Errno>,
     /// The asker drops its own pages of this inode before it passes the answer on, or if that brings some, soon after.
     pub drop_pages: Option<Ino>,
-    /// The asker has taken a name from this file, which it may have open for nobody: it closes that.
+    /// The asker has taken a name from this file, which it may have open for nobody: it closes that. Or it has opened this file, which has
+    /// none: it closes that with its user, for no recall would.
     pub unnamed: Option<Ino>,
     /// To another node: the authority's present time, by which that node dates what it does by itself.
     pub now: Option<Time>,

@@ -61,7 +61,11 @@ impl Ask<'_> {
             })?;
         }
         let (handle, cached) = self.with_state(|state| Ok(self.add_handle(state, ino, open)?))?;
-        let outcome = Outcome::of(FileReply::Opened { handle, cached }).recalling(recalls);
+        let mut outcome = Outcome::of(FileReply::Opened { handle, cached }).recalling(recalls);
+        // After the open is noted: who takes the last name later recalls it.
+        if cached && self.authority.state().tree.attr(ino).is_ok_and(|attr| attr.nlink == 0) {
+            outcome.answer.unnamed = Some(ino);
+        }
         Ok(match changed {
             Some(changed) => outcome.changing(ino, changed),
             None => outcome,

@@ -222,7 +222,10 @@ impl Errand {
     fn pass_on(mut self, answer: FileAnswer, payload: &[u8]) {
         if let Some(ino) = answer.unnamed {
             self.mount.begin_recall(&[Recall::Attr(ino)]);
-            self.recalls_before += 1;
+            // An open counts as recalled, so that it is not kept.
+            if self.opening.is_none() {
+                self.recalls_before += 1;
+            }
             self.mount.give_back_open(ino);
         }
         if self.watches {

@@ -84,6 +84,14 @@ impl<S: Store> Directory<S> {
         let found = self.locate(ino)?;
         self.store.open(&found, writes).map(Arc::new)
     }
+
+    /// Whether an open file has no name at all. The store is asked only if none is known.
+    fn is_removed(&self, ino: Ino) -> bool {
+        let state = self.state();
+        let file = state.opened(ino, false).filter(|_| state.places.path(ino).is_err());
+        drop(state);
+        file.is_some_and(|file| self.store.attr(&file).is_ok_and(|attr| attr.nlink == 0))
+    }
 }
 
 impl<S: Store> Ask<'_, S> {
@@ -96,7 +104,10 @@ impl<S: Store> Ask<'_, S> {
             changed = Some(self.directory.state().holders.changed_data(ino, self.from, false));
         }
         let (handle, cached) = self.add_open(ino, open)?;
-        let outcome = Outcome::of(FileReply::Opened { handle, cached });
+        let mut outcome = Outcome::of(FileReply::Opened { handle, cached });
+        if cached && self.directory.is_removed(ino) {
+            outcome.answer.unnamed = Some(ino);
+        }
         Ok(match changed {
             Some(changed) => outcome.changing(ino, changed),
             None => {

@@ -477,15 +477,45 @@ mod tests {
     use dunix_wire::files::{Caller, Name, OpenMode, RenameMode};
     use std::fs;
 
+    /// One with a file `f`, and the number of that.
+    fn with_a_file(place: &std::path::Path) -> (Directory<Host>, Ino) {
+        fs::write(place.join("f"), "old").unwrap();
+        let root = std::os::fd::OwnedFd::from(fs::File::open(place).unwrap());
+        let directory = Directory::open(VolumeId(7), Host::new(root)).unwrap();
+        let ino = directory.look_up(NodeId(2), Ino::ROOT, &Name("f".into())).unwrap().ino;
+        (directory, ino)
+    }
+
+    #[test]
+    fn who_opens_a_removed_file_is_told_so() {
+        let place = tempfile::tempdir().unwrap();
+        let (directory, ino) = with_a_file(place.path());
+        let ask = |request: &FileRequest| {
+            directory.answer(NodeId(2), request, &[], Effort::Any).expect("an answer").answer
+        };
+        let open = FileRequest::Open { ino, open: OpenMode::READ };
+        assert_eq!(ask(&open).unnamed, None);
+        let unlink = FileRequest::Unlink { parent: Ino::ROOT, name: Name("f".into()), by: None };
+        assert_eq!(ask(&unlink).result, Ok(FileReply::Done));
+        assert_eq!(ask(&open).unnamed, Some(ino));
+    }
+
+    #[test]
+    fn a_file_that_is_forgotten_during_its_last_close_is_not_kept() {
+        let place = tempfile::tempdir().unwrap();
+        let (directory, ino) = with_a_file(place.path());
+        let file = directory.locate(ino).unwrap();
+        directory.state().forget(ino);
+        directory.rest(ino, file);
+        assert!(directory.state().nameless.get(ino).is_none());
+    }
+
     #[test]
     fn a_fenced_authority_changes_nothing() {
         let place = tempfile::tempdir().unwrap();
-        fs::write(place.path().join("f"), "old").unwrap();
-        let root = std::os::fd::OwnedFd::from(fs::File::open(place.path()).unwrap());
-        let directory = Directory::serve(VolumeId(7), Host::new(root)).unwrap();
+        let (directory, ino) = with_a_file(place.path());
         directory.set_fence(Box::new(|| false));
         let (from, parent, name) = (NodeId(2), Ino::ROOT, Name("f".into()));
-        let ino = directory.look_up(from, parent, &name).unwrap().ino;
         let caller = Caller { uid: 0, gid: 0, umask: 0 };
         for change in [
             FileRequest::Write {

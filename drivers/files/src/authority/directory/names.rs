@@ -85,6 +85,8 @@ impl<S: Store> Directory<S> {
         let attr = self.store.attr(&file);
         let is_gone = attr.map_or(true, |attr| attr.kind == Kind::File && attr.nlink == 0);
         let mut state = self.state();
+        // Its last name may have gone since that look.
+        let is_gone = is_gone || state.places.file(ino).is_err();
         if is_gone { state.forget(ino) } else { state.keep_nameless(ino, file) }
     }
 }
