@@ -3,7 +3,7 @@ from nodes import IS_FABRIC, attempt, move, next_node
 
 LIBC = ctypes.CDLL(None, use_errno=True)
 LIBC.shmat.restype = ctypes.c_void_p
-IPC_PRIVATE, IPC_RMID, GETVAL = 0, 0, 12
+IPC_PRIVATE, IPC_RMID, IPC_STAT, GETVAL = 0, 0, 2, 12
 
 def elsewhere(act):
     """Forks a child that goes to the next node; what is returned has it act on some numbers, and waits for that."""
@@ -27,6 +27,20 @@ def numbers():
     message = ctypes.create_string_buffer(12)
     print(LIBC.semctl(semaphores, 0, GETVAL), LIBC.msgrcv(queue, message, 4, 0, 0o4000), message.raw[8:], ctypes.string_at(LIBC.shmat(segment, None, 0)), flush=True)
     print(removes(queue)(), LIBC.msgctl(queue, IPC_RMID, None), LIBC.semctl(semaphores, 0, IPC_RMID), LIBC.shmctl(segment, IPC_RMID, None))
+
+def segments():
+    """shmop(2): a number leads to its segment after that has moved with who has it attached."""
+    def write(segment): return ctypes.memmove(LIBC.shmat(segment, None, 0), b'there', 5) != 0
+    def ask(segment): return LIBC.shmctl(segment, IPC_STAT, ctypes.create_string_buffer(112))
+    for use in ask, write:
+        print(ask(segment := LIBC.shmget(IPC_PRIVATE, 4096, 0o600)), flush=True)
+        (heard, saying), (told, telling) = os.pipe(), os.pipe()
+        if (child := os.fork()) == 0:
+            memory = LIBC.shmat(segment, None, 0)
+            os.close(telling), move(os.getpid()), os.write(saying, b'.'), os.read(told, 1)
+            print(ctypes.string_at(memory), flush=True), os._exit(0)
+        os.close(saying), os.read(heard, 1), print(use(segment), flush=True), os.close(telling)
+        print(os.waitpid(child, 0)[1], LIBC.shmctl(segment, IPC_RMID, None), ask(segment), flush=True)
 
 def talk(client, server):
     """The client gets the address."""

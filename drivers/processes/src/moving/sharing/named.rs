@@ -147,6 +147,28 @@ impl Drop for Spreading<'_> {
     }
 }
 
+/// A segment that is being made and filled here: nobody attaches it until this is dropped.
+pub(super) struct Coming {
+    node: Arc<Node>,
+    name: SharedName,
+}
+
+impl Coming {
+    /// `None` if another move holds its number back already.
+    pub(super) fn new(node: &Arc<Node>, id: i32) -> Option<Coming> {
+        let name = SharedName::Number(IpcKind::SharedMemory, id);
+        let is_new = lock(&node.away.names).insert(name.clone());
+        node.arena.note_memory_left();
+        is_new.then(|| Coming { node: node.clone(), name })
+    }
+}
+
+impl Drop for Coming {
+    fn drop(&mut self) {
+        self.node.away.settle(std::slice::from_ref(&self.name));
+    }
+}
+
 /// The names that some frozen processes' memory had. Dropped, it has them again.
 #[derive(Default)]
 pub(crate) struct Hidden {
@@ -232,9 +254,11 @@ impl Hidden {
                 Mapped::File(ino) => (vec![SharedName::Mapped(ino)], MemoryKind::Anonymous, 0),
                 Mapped::Segment(id) => {
                     let (segment, bytes) = segments::describe(node, id)?;
+                    let mut names = vec![SharedName::Number(IpcKind::SharedMemory, id)];
                     // Without a key: made by `IPC_PRIVATE`, or removed.
-                    let name = SharedName::Key(IpcKind::SharedMemory, segment.key);
-                    let names = if segment.key == 0 { Vec::new() } else { vec![name] };
+                    if segment.key != 0 {
+                        names.push(SharedName::Key(IpcKind::SharedMemory, segment.key));
+                    }
                     (names, MemoryKind::Segment(segment), bytes)
                 }
             };
@@ -315,6 +339,10 @@ impl Hidden {
         let Some(node) = node else { return };
         for object in objects.into_values() {
             for name in &object.names {
+                // The founder has no list of these.
+                if matches!(name, SharedName::Number(..)) {
+                    continue;
+                }
                 if let Err(error) = node.pass_to(name.clone(), to).await {
                     tracing::warn!(node = %node.id, %error, ?name, "nodes do not find shared memory");
                 }

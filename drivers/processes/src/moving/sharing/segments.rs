@@ -1,10 +1,11 @@
 //! Segments of System V's shared memory that move (svipc(7)): programs name them by numbers, which they keep.
 
+use super::named::Coming;
 use crate::moving::memory::smaps::Area;
 use crate::node::{Node, lock};
 use dunix_linux::{Errno, segments};
 use dunix_wire::processes::resident::MemorySegment;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 
 /// The number of the segment that a mapping shows.
 pub(super) fn number_of(area: &Area) -> Option<i32> {
@@ -26,21 +27,23 @@ pub(super) struct Segment {
     /// How the kernel numbers its owner.
     owner: (u32, u32),
     attached: Mutex<Option<segments::Attached>>,
+    coming: Mutex<Option<Coming>>,
 }
 
 impl Segment {
     /// Makes an empty one, which the guests' root may attach.
     pub(super) fn make(
-        node: &Node,
+        node: &Arc<Node>,
         described: &MemorySegment,
         bytes: u64,
     ) -> Result<Segment, Errno> {
         let id = |id: u32| node.ids_base.checked_add(id).ok_or(Errno::PROTO);
         let owner = (id(described.uid)?, id(described.gid)?);
         let key = if described.is_removed { 0 } else { described.key };
+        let coming = Mutex::new(Coming::new(node, described.id));
         let attached = segments::Attached::make(described.id, key, bytes)?;
         let attached = Mutex::new(Some(attached));
-        let segment = Segment { described: *described, owner, attached };
+        let segment = Segment { described: *described, owner, attached, coming };
         segments::change(described.id, (node.ids_base, node.ids_base), 0o600)?;
         Ok(segment)
     }
@@ -55,6 +58,7 @@ impl Segment {
 
     /// Whoever is to have it has it attached: it becomes what it was.
     pub(super) fn publish(&self) -> Result<(), Errno> {
+        let _coming = lock(&self.coming).take();
         let MemorySegment { id, mode, is_removed, .. } = self.described;
         segments::change(id, self.owner, mode)?;
         if is_removed {

@@ -193,7 +193,7 @@ fn kind_of(number: u64) -> Result<IpcKind> {
 pub(crate) enum Wanted {
     /// An object of System V IPC. `makes`: it is made if there is none.
     Object { kind: IpcKind, key: i32, makes: bool },
-    /// The same by a number that nothing has here.
+    /// The same by a number that nothing has here, or a segment that is to be attached.
     Numbered(IpcKind, i32),
     /// A POSIX message queue, to open or to remove.
     Queue { name: Vec<u8>, makes: bool },
@@ -355,12 +355,20 @@ impl Node {
         if let Wanted::Queue { name, makes: true } = &**wanted {
             self.join_queues(pid, name, deadline, cancelled).await?;
         }
-        while let Some(keeper) = self.other_keeper(pid, wanted).await? {
+        loop {
+            if let Wanted::Numbered(kind, number) = **wanted {
+                let name = SharedName::Number(kind, number);
+                tokio::select! {
+                    biased;
+                    () = self.away.settled(&name) => {}
+                    () = cancelled.notified() => return Err(Errno::INTR),
+                }
+            }
+            let Some(keeper) = self.other_keeper(pid, wanted).await? else { return Ok(()) };
             if !self.go_to(pid, keeper, deadline, cancelled).await? {
                 return Err(wanted.refusal());
             }
         }
-        Ok(())
     }
 
     /// Brings a process that is to make a message queue to where the others are, if it can go.
@@ -449,14 +457,7 @@ impl Node {
             return Ok(self.node_of(*other).await.filter(|node| *node != self.id));
         }
         if let Wanted::Numbered(kind, number) = **wanted {
-            let peers = self.mesh.iter().flat_map(|mesh| mesh.peers()).map(|peer| peer.node);
-            let makers: Vec<NodeId> = peers.filter(|node| is_number_of(*node, number)).collect();
-            for maker in makers {
-                if self.is_bound_at(maker, SharedName::Number(kind, number)).await {
-                    return Ok(Some(maker));
-                }
-            }
-            return Ok(None);
+            return Ok(self.other_keeper_by_number(kind, number).await);
         }
         // The tree may be asked.
         let (node, asked) = (self.clone(), wanted.clone());
@@ -468,6 +469,24 @@ impl Node {
             self.note_use(pid, wanted);
         }
         Ok(keeper)
+    }
+
+    /// Which other node has the object of a number: the one that made it, unless it is a segment that has moved.
+    async fn other_keeper_by_number(&self, kind: IpcKind, number: i32) -> Option<NodeId> {
+        let moves = kind == IpcKind::SharedMemory;
+        if moves && exists(kind, number) {
+            return None;
+        }
+        let peers = self.mesh.iter().flat_map(|mesh| mesh.peers()).map(|peer| peer.node);
+        let mut asked: Vec<NodeId> =
+            peers.filter(|it| moves || is_number_of(*it, number)).collect();
+        asked.sort_by_key(|node| !is_number_of(*node, number));
+        for node in asked {
+            if self.is_bound_at(node, SharedName::Number(kind, number)).await {
+                return Some(node);
+            }
+        }
+        None
     }
 
     /// Which other node has what a name is of. `claims`: else this one does, for the process.

@@ -1,6 +1,8 @@
 //! System V IPC (svipc(7)): who uses an object goes to its node, and what the kernel says of who has used it is said in the fabric's numbers.
 
+use super::{memory, shared_memory};
 use crate::arch::frame::Context;
+use crate::arch::gadget::NOT_BEGUN;
 use crate::calls::io::remote::{self, Attempt};
 use crate::calls::pseudo::proc_text::{self, memory_file};
 use crate::calls::task::by_pid::from_host;
@@ -128,11 +130,16 @@ pub(crate) fn follow(
 ) -> Option<Answer> {
     let giver = giver_of(number, args).filter(|_| has_daemon())?;
     let id = u64::from(host::uint_arg(args[0]));
+    if number == nr::SHMAT {
+        return Some(attach(thread, context, id, args));
+    }
     let at = host::to_usize(id) % TOLD.len();
     let (told, entry) = (&TOLD[at], giver << 32 | id);
     let (undoing, own) = (&UNDOING[at], u64::from(thread.process().pid()) << 32 | id);
     let undoes = undoing.load(Ordering::Relaxed) != own && is_undone(number, args);
-    if told.load(Ordering::Relaxed) == entry && !undoes {
+    // A segment leaves with those who have it attached.
+    let has_left = || giver == nr::SHMGET && !is_here(giver, id);
+    if told.load(Ordering::Relaxed) == entry && !undoes && !has_left() {
         return None;
     }
     let say = |wish, may_leave| {
@@ -151,6 +158,31 @@ pub(crate) fn follow(
         }
     }
     None
+}
+
+/// shmat(2). The daemon answers when the segment is here and no move is copying it; one that begins after the attachment takes the caller along.
+fn attach(thread: &Thread, context: &Context, id: u64, args: [u64; 6]) -> Answer {
+    let before = shared_memory::departures();
+    let wish = [nr::SHMGET, id, 0, let_go(), 0];
+    // The daemon does not see into a namespace of the caller's own.
+    if let Attempt::Ended(result) = remote::use_name(thread, context.mask, IPC_USE, wish)
+        && (result == NOT_BEGUN || !is_here(nr::SHMGET, id))
+    {
+        return Answer::Return(result);
+    }
+    if let Some(refusal) = memory::try_handle(nr::SHMAT, args) {
+        return refusal;
+    }
+    // SAFETY: the guest's own call, which leaves the reserved range alone.
+    let attached = unsafe { host::call(nr::SHMAT, args) };
+    if shared_memory::departures() == before {
+        return attached.into();
+    }
+    if let Ok(at) = attached {
+        // SAFETY: takes back what the guest has not heard of.
+        let _ = unsafe { host::call(nr::SHMDT, [at, 0, 0, 0, 0, 0]) };
+    }
+    Answer::Return(NOT_BEGUN)
 }
 
 /// Handles a call whose answer names processes.
