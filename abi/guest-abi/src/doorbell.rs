@@ -252,7 +252,7 @@ pub const IPC_GET: u32 = 1 << 16 | 29;
 /// call on that object; `args[2]` = 1 if the kernel is to undo it when the caller ends (`SEM_UNDO`, semop(2)). The answer is
 /// [`REMOTE_NOT`].
 pub const IPC_GOT: u32 = 1 << 16 | 30;
-/// In [`RemoteCall::nr`]: before a call on an object of System V IPC that this node does not have, and before each shmat(2): `args[0]` as for [`IPC_GOT`], `args[1]` = the
+/// In [`RemoteCall::nr`]: before a call on an object of System V IPC that this node does not have, and before each on a segment: `args[0]` as for [`IPC_GOT`], `args[1]` = the
 /// object's number, `args[3]` as for [`IPC_GET`]. Goes to the node that has it. The answer is as that of [`IPC_GET`].
 pub const IPC_USE: u32 = 1 << 16 | 31;
 /// In [`RemoteCall::nr`]: before a call on a path that begins with [`NODE_DEVICES`], at `args[0]`; `args[1]` is 1 if the call looks into

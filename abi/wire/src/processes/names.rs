@@ -26,7 +26,7 @@ pub enum SharedName {
     Queue(Vec<u8>),
     /// All of these: new ones are made where the others are.
     Queues,
-    /// An object of System V IPC, by its number. Nobody keeps a list of these.
+    /// An object of System V IPC, by its number. Only segments that have moved have a keeper.
     Number(IpcKind, i32),
     /// A pseudo-terminal, by its number in `/dev/pts` (pts(4)).
     Terminal(u32),

@@ -1,5 +1,5 @@
 import ctypes, fcntl, mmap, os, re, resource, select, signal, socket, struct, subprocess, sys, termios
-from nodes import IS_FABRIC, attempt, move, next_node
+from nodes import IS_FABRIC, attempt, move, next_node, stays
 
 LIBC = ctypes.CDLL(None, use_errno=True)
 LIBC.shmat.restype = ctypes.c_void_p
@@ -41,6 +41,12 @@ def segments():
             print(ctypes.string_at(memory), flush=True), os._exit(0)
         os.close(saying), os.read(heard, 1), print(use(segment), flush=True), os.close(telling)
         print(os.waitpid(child, 0)[1], LIBC.shmctl(segment, IPC_RMID, None), ask(segment), flush=True)
+
+def attachers():
+    """shmat(2) of a segment that is here leaves a process with its semaphores."""
+    segment, semaphores = LIBC.shmget(IPC_PRIVATE, 4096, 0o600), LIBC.semget(IPC_PRIVATE, 1, 0o600)
+    LIBC.shmat(segment, None, 0), print(LIBC.shmctl(segment, IPC_RMID, None)), stays(b'System V IPC')
+    print(LIBC.semctl(semaphores, 0, IPC_RMID))
 
 def talk(client, server):
     """The client gets the address."""

@@ -154,9 +154,10 @@ pub(super) struct Coming {
 }
 
 impl Coming {
-    /// `None` if another move holds its number back already.
-    pub(super) fn new(node: &Arc<Node>, id: i32) -> Option<Coming> {
+    /// Waits for the end of what it has left here before; `None` if another move still holds its number back.
+    pub(super) async fn try_new(node: &Arc<Node>, id: i32) -> Option<Coming> {
         let name = SharedName::Number(IpcKind::SharedMemory, id);
+        node.away.settled(&name).await;
         let is_new = lock(&node.away.names).insert(name.clone());
         node.arena.note_memory_left();
         is_new.then(|| Coming { node: node.clone(), name })
@@ -339,10 +340,6 @@ impl Hidden {
         let Some(node) = node else { return };
         for object in objects.into_values() {
             for name in &object.names {
-                // The founder has no list of these.
-                if matches!(name, SharedName::Number(..)) {
-                    continue;
-                }
                 if let Err(error) = node.pass_to(name.clone(), to).await {
                     tracing::warn!(node = %node.id, %error, ?name, "nodes do not find shared memory");
                 }
@@ -357,9 +354,30 @@ impl Hidden {
             if let Err(error) = removed {
                 tracing::warn!(node = %node.id, %error, "shared memory that has moved stays here");
             }
-            node.away.settle(&object.names);
+            for name in object.names {
+                match name {
+                    SharedName::Number(_, id) => {
+                        drop(node.runtime.spawn(see_off(node.clone(), id)))
+                    }
+                    name => node.away.settle(&[name]),
+                }
+            }
         }
     }
+}
+
+/// Holds back the number of a segment that has moved until the donors have ended: though removed, it can be attached as long as they have it.
+async fn see_off(node: Arc<Node>, id: i32) {
+    /// Then somebody else is taken to have it.
+    const GONE_WITHIN: Duration = Duration::from_secs(120);
+    const PAUSE: Duration = Duration::from_millis(2);
+    let gone = async {
+        while dunix_linux::segments::status(id).is_ok_and(|status| status.is_removed) {
+            tokio::time::sleep(PAUSE).await;
+        }
+    };
+    let _ = tokio::time::timeout(GONE_WITHIN, gone).await;
+    node.away.settle(&[SharedName::Number(IpcKind::SharedMemory, id)]);
 }
 
 impl Drop for Hidden {

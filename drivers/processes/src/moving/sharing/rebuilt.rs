@@ -14,12 +14,12 @@ use crate::shared::{Replica, Shown};
 use dunix_ids::{NodeId, Pid};
 use dunix_linux::guest_memory::GuestMemory;
 use dunix_linux::{Errno, huge_pages};
-use dunix_wire::processes::Refusal;
 use dunix_wire::processes::pages::PAGE_BYTES;
 use dunix_wire::processes::resident::{
     Backing, CONNECTIONS_MAX, Common, Copied, FILES_MAX, Mapping, MemoryKind, MemoryObject,
     OBJECTS_MAX, PAIRS_MAX, PIPES_MAX, places_of,
 };
+use dunix_wire::processes::{IpcKind, Refusal, SharedName};
 use rustix::fs::{
     Gid, MemfdFlags, Mode, OFlags, SealFlags, SeekFrom, Uid, fcntl_add_seals, fstat, ftruncate,
 };
@@ -131,7 +131,7 @@ impl Made {
                     })
                 }
                 (MemoryKind::Segment(segment), None) => {
-                    Segment::make(node, segment, object.bytes).map(Piece::Segment)
+                    Segment::make(node, segment, object.bytes).await.map(Piece::Segment)
                 }
                 (MemoryKind::Spread(id), None) => {
                     let joined = node.shared.join(*id, &object.name, object.bytes).await;
@@ -222,6 +222,12 @@ impl Made {
         let unnamed = std::mem::take(&mut *lock(&self.unnamed));
         let mut publishing: JoinSet<()> = unnamed.into_values().map(Unnamed::publish).collect();
         while publishing.join_next().await.is_some() {}
+    }
+
+    /// By which other nodes find its segments.
+    pub(crate) fn numbers(&self) -> BTreeSet<SharedName> {
+        let ids = (0..).take(self.count()).filter_map(|object| self.segment(object));
+        ids.map(|id| SharedName::Number(IpcKind::SharedMemory, id)).collect()
     }
 
     /// The number of an object that is a segment.

@@ -32,7 +32,7 @@ pub(super) struct Segment {
 
 impl Segment {
     /// Makes an empty one, which the guests' root may attach.
-    pub(super) fn make(
+    pub(super) async fn make(
         node: &Arc<Node>,
         described: &MemorySegment,
         bytes: u64,
@@ -40,9 +40,9 @@ impl Segment {
         let id = |id: u32| node.ids_base.checked_add(id).ok_or(Errno::PROTO);
         let owner = (id(described.uid)?, id(described.gid)?);
         let key = if described.is_removed { 0 } else { described.key };
-        let coming = Mutex::new(Coming::new(node, described.id));
+        let coming = Coming::try_new(node, described.id).await.ok_or(Errno::EXIST)?;
         let attached = segments::Attached::make(described.id, key, bytes)?;
-        let attached = Mutex::new(Some(attached));
+        let (attached, coming) = (Mutex::new(Some(attached)), Mutex::new(Some(coming)));
         let segment = Segment { described: *described, owner, attached, coming };
         segments::change(described.id, (node.ids_base, node.ids_base), 0o600)?;
         Ok(segment)

@@ -102,6 +102,9 @@ impl Node {
         if asked.nr == OPENAT {
             return Ok(Turn::Open(asked.fd, asked.args[0]));
         }
+        if asked.nr == IPC_USE && self.has_segment(&Wanted::numbered(asked.args)?) {
+            return Ok(Turn::Local);
+        }
         if matches!(asked.nr, IPC_GET | IPC_USE) && asked.args[3] == 1 {
             self.forget_numbers(pid);
         }

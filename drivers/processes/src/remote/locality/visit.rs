@@ -193,7 +193,7 @@ fn kind_of(number: u64) -> Result<IpcKind> {
 pub(crate) enum Wanted {
     /// An object of System V IPC. `makes`: it is made if there is none.
     Object { kind: IpcKind, key: i32, makes: bool },
-    /// The same by a number that nothing has here, or a segment that is to be attached.
+    /// The same by a number that nothing has here, or that of a segment.
     Numbered(IpcKind, i32),
     /// A POSIX message queue, to open or to remove.
     Queue { name: Vec<u8>, makes: bool },
@@ -363,6 +363,10 @@ impl Node {
                     () = self.away.settled(&name) => {}
                     () = cancelled.notified() => return Err(Errno::INTR),
                 }
+                // For as long as the move takes: what is written to it meanwhile would be lost.
+                if self.away.has(&name) {
+                    continue;
+                }
             }
             let Some(keeper) = self.other_keeper(pid, wanted).await? else { return Ok(()) };
             if !self.go_to(pid, keeper, deadline, cancelled).await? {
@@ -457,7 +461,7 @@ impl Node {
             return Ok(self.node_of(*other).await.filter(|node| *node != self.id));
         }
         if let Wanted::Numbered(kind, number) = **wanted {
-            return Ok(self.other_keeper_by_number(kind, number).await);
+            return self.other_keeper_by_number(pid, kind, number).await;
         }
         // The tree may be asked.
         let (node, asked) = (self.clone(), wanted.clone());
@@ -472,21 +476,31 @@ impl Node {
     }
 
     /// Which other node has the object of a number: the one that made it, unless it is a segment that has moved.
-    async fn other_keeper_by_number(&self, kind: IpcKind, number: i32) -> Option<NodeId> {
-        let moves = kind == IpcKind::SharedMemory;
+    async fn other_keeper_by_number(
+        self: &Arc<Node>,
+        pid: Pid,
+        kind: IpcKind,
+        number: i32,
+    ) -> Result<Option<NodeId>> {
+        let (name, moves) = (SharedName::Number(kind, number), kind == IpcKind::SharedMemory);
         if moves && exists(kind, number) {
-            return None;
+            return Ok(None);
         }
         let peers = self.mesh.iter().flat_map(|mesh| mesh.peers()).map(|peer| peer.node);
-        let mut asked: Vec<NodeId> =
-            peers.filter(|it| moves || is_number_of(*it, number)).collect();
-        asked.sort_by_key(|node| !is_number_of(*node, number));
-        for node in asked {
-            if self.is_bound_at(node, SharedName::Number(kind, number)).await {
-                return Some(node);
+        let makers: Vec<NodeId> = peers.filter(|node| is_number_of(*node, number)).collect();
+        for maker in makers {
+            if self.is_bound_at(maker, name.clone()).await {
+                return Ok(Some(maker));
             }
         }
-        None
+        // In this order: a node tells the founder before it lets go of a segment.
+        if moves { self.other_keeper_of(pid, name, false).await } else { Ok(None) }
+    }
+
+    /// Whether it is a segment that is here, and neither comes nor goes.
+    pub(crate) fn has_segment(&self, wanted: &Wanted) -> bool {
+        let Wanted::Numbered(kind @ IpcKind::SharedMemory, number) = *wanted else { return false };
+        !self.away.has(&SharedName::Number(kind, number)) && segments::status(number).is_ok()
     }
 
     /// Which other node has what a name is of. `claims`: else this one does, for the process.

@@ -130,23 +130,23 @@ pub(crate) fn follow(
 ) -> Option<Answer> {
     let giver = giver_of(number, args).filter(|_| has_daemon())?;
     let id = u64::from(host::uint_arg(args[0]));
-    if number == nr::SHMAT {
-        return Some(attach(thread, context, id, args));
-    }
     let at = host::to_usize(id) % TOLD.len();
     let (told, entry) = (&TOLD[at], giver << 32 | id);
     let (undoing, own) = (&UNDOING[at], u64::from(thread.process().pid()) << 32 | id);
     let undoes = undoing.load(Ordering::Relaxed) != own && is_undone(number, args);
-    // A segment leaves with those who have it attached.
-    let has_left = || giver == nr::SHMGET && !is_here(giver, id);
-    if told.load(Ordering::Relaxed) == entry && !undoes && !has_left() {
+    // A segment leaves with those who have it attached: the daemon is asked each time.
+    let moves = giver == nr::SHMGET;
+    if told.load(Ordering::Relaxed) == entry && !undoes && !moves {
         return None;
     }
     let say = |wish, may_leave| {
         remote::use_name(thread, context.mask, wish, [giver, id, undoes.into(), may_leave, 0])
     };
-    if !is_here(giver, id)
+    let before = shared_memory::departures();
+    // The daemon does not see into a namespace of the caller's own.
+    if (moves || !is_here(giver, id))
         && let Attempt::Ended(result) = say(IPC_USE, let_go())
+        && (result == NOT_BEGUN || !is_here(giver, id))
     {
         return Some(Answer::Return(result));
     }
@@ -157,19 +157,14 @@ pub(crate) fn follow(
             undoing.store(own, Ordering::Relaxed);
         }
     }
-    None
+    if moves && shared_memory::departures() != before {
+        return Some(Answer::Return(NOT_BEGUN));
+    }
+    (number == nr::SHMAT).then(|| attach(args, before))
 }
 
-/// shmat(2). The daemon answers when the segment is here and no move is copying it; one that begins after the attachment takes the caller along.
-fn attach(thread: &Thread, context: &Context, id: u64, args: [u64; 6]) -> Answer {
-    let before = shared_memory::departures();
-    let wish = [nr::SHMGET, id, 0, let_go(), 0];
-    // The daemon does not see into a namespace of the caller's own.
-    if let Attempt::Ended(result) = remote::use_name(thread, context.mask, IPC_USE, wish)
-        && (result == NOT_BEGUN || !is_here(nr::SHMGET, id))
-    {
-        return Answer::Return(result);
-    }
+/// shmat(2) of a segment that no move was copying after the departures `before`; one that begins after the attachment takes the caller along.
+fn attach(args: [u64; 6], before: (u64, u32)) -> Answer {
     if let Some(refusal) = memory::try_handle(nr::SHMAT, args) {
         return refusal;
     }
