@@ -24,7 +24,7 @@ use crate::ops::{Errand, FilePrivileges, ForkClaims, Pidfds, PrivilegedShim};
 use crate::procfs::ProcFacts;
 use crate::remote::{
     Bearings, Binding, Claims, Correspondents, Dismissal, Homes, InFlight, IpcUse, MapJob, Mirrors,
-    Names, Passing, RemoteTable, Senders,
+    Names, Numbering, Passing, RemoteTable, Senders,
 };
 use crate::shared::{Replica, SharedMemory};
 use crate::slots::{SlotArena, SlotIndex, SlotPool};
@@ -86,6 +86,7 @@ pub(crate) struct Node {
     pub(crate) binding: Binding,
     pub(crate) claims: Claims,
     pub(crate) away: Away,
+    pub(crate) numbering: Numbering,
     /// What those who have left have open still.
     pub(crate) remains: crate::remote::Remains,
     /// Descriptors in messages.
@@ -406,6 +407,7 @@ impl Node {
             binding: Binding::default(),
             claims: Claims::default(),
             away: Away::default(),
+            numbering: Numbering::default(),
             remains: crate::remote::Remains::default(),
             passing: Passing::default(),
             correspondents: Correspondents::default(),

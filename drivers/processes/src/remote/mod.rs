@@ -54,6 +54,7 @@ pub(crate) use image::rebuild::{Owner, PendingRelay, Rebuilt, set_flags};
 pub(crate) use image::reclaim::{FileClaims, Listeners};
 pub(crate) use image::sharers::{Holders, Tables};
 pub(crate) use locality::mmap::MapJob;
+pub(crate) use locality::numbering::Numbering;
 pub(crate) use locality::visit::IpcUse;
 pub(crate) use messages::MeshFace;
 pub(crate) use naming::datagram_peers::Correspondents;

@@ -1,4 +1,5 @@
 import ctypes, fcntl, mmap, os, re, resource, select, signal, socket, struct, subprocess, sys, termios
+from concurrent.futures import ThreadPoolExecutor
 from nodes import IS_FABRIC, attempt, move, next_node, stays
 
 LIBC = ctypes.CDLL(None, use_errno=True)
@@ -47,6 +48,14 @@ def attachers():
     segment, semaphores = LIBC.shmget(IPC_PRIVATE, 4096, 0o600), LIBC.semget(IPC_PRIVATE, 1, 0o600)
     LIBC.shmat(segment, None, 0), print(LIBC.shmctl(segment, IPC_RMID, None)), stays(b'System V IPC')
     print(LIBC.semctl(semaphores, 0, IPC_RMID))
+
+def makers():
+    """semget(2): sets that are made at the same time have numbers that count everywhere."""
+    def make(_): return [LIBC.semget(IPC_PRIVATE, 1, 0o600) for _ in range(15)]
+    with ThreadPoolExecutor(4) as pool: made = sum(pool.map(make, range(4)), [])
+    # The bits that name the node.
+    print(len(set(made)), not IS_FABRIC or len({number & 0x7f00 for number in made}) == 1)
+    print({LIBC.semctl(number, 0, IPC_RMID) for number in made})
 
 def talk(client, server):
     """The client gets the address."""

@@ -201,6 +201,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("numbers_of_ipc_count_everywhere", |lab| apart(lab, "numbers")),
     Scenario::new("numbers_lead_to_segments_that_have_moved", |lab| apart(lab, "segments")),
     Scenario::new("who_attaches_stays_with_his_semaphores", |lab| apart(lab, "attachers")),
+    Scenario::new("makers_of_ipc_take_turns", |lab| apart(lab, "makers")),
     Scenario::new("connections_end_and_urge", |lab| apart(lab, "connections")),
     // Each of these two leaves a thousand sockets with a daemon, which would slow down what follows.
     Scenario::new("any_number_of_ports_is_reached", |_| apart(&Lab::start(3)?, "listeners")),

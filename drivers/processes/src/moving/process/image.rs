@@ -222,7 +222,8 @@ pub(crate) fn describe(
     let Mapped { mappings, kernel, looks } = mapped;
     let ipc = node.look(|state| Some(state.locals.get(&subject.pid)?.ipc.clone()));
     let (ipc, attached) = (ipc.ok_or(Refusal::Ended)?, subject.objects.segments());
-    if ipc.is_bound(&attached) {
+    if let Some(bond) = ipc.bond(&attached) {
+        node.with_ipc(subject.pid, |ipc| ipc.note_refusal(bond));
         let what = "it knows numbers of this node's System V IPC".into();
         return Err(Refusal::KernelState { what });
     }

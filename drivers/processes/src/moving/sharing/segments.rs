@@ -4,6 +4,7 @@ use super::named::Coming;
 use crate::moving::memory::smaps::Area;
 use crate::node::{Node, lock};
 use dunix_linux::{Errno, segments};
+use dunix_wire::processes::IpcKind;
 use dunix_wire::processes::resident::MemorySegment;
 use std::sync::{Arc, Mutex};
 
@@ -41,6 +42,7 @@ impl Segment {
         let owner = (id(described.uid)?, id(described.gid)?);
         let key = if described.is_removed { 0 } else { described.key };
         let coming = Coming::try_new(node, described.id).await.ok_or(Errno::EXIST)?;
+        let _turn = node.numbering.turn(IpcKind::SharedMemory, &node.runtime).await;
         let attached = segments::Attached::make(described.id, key, bytes)?;
         let (attached, coming) = (Mutex::new(Some(attached)), Mutex::new(Some(coming)));
         let segment = Segment { described: *described, owner, attached, coming };

@@ -130,7 +130,7 @@ impl Node {
             Turn::List(folder, after, room) => self.begin_listing(pid, folder, after, room)?,
             Turn::Number => self.begin_numbering(caller, asked.fd)?,
             Turn::Terminal(number, flags) => self.begin_named_terminal(caller, number, flags)?,
-            Turn::Go(wanted) => self.begin_going(pid, wanted)?,
+            Turn::Go(wanted) => self.begin_going((pid, tid), wanted)?,
             Turn::Unprotect(range) => self.begin_unprotecting(caller, range)?,
             Turn::Ask(question) => self.begin_telling(pid, question)?,
             Turn::Member(set, fd) => self.begin_own(pid, |node, _| async move {

@@ -83,7 +83,7 @@ impl Node {
         memory: &GuestMemory,
         asked: &RemoteCall,
     ) -> Result<Turn> {
-        let Caller { pid, host_pid, .. } = caller;
+        let Caller { pid, tid, host_pid, .. } = caller;
         if asked.ticket != 0 {
             return self.with(|state, _| state.outcome(pid, asked.ticket));
         }
@@ -113,11 +113,8 @@ impl Node {
                 Some(queue) => queue,
                 None => Wanted::object(asked.args)?,
             };
-            if wanted.is_new() || self.mesh.is_none() {
-                self.note_use(pid, &wanted);
-                return Ok(Turn::Local);
-            }
-            return Ok(Turn::Go(wanted));
+            let is_due = self.try_get_here((pid, tid), &wanted);
+            return Ok(if is_due { Turn::Local } else { Turn::Go(wanted) });
         }
         if asked.nr == USE_DEVICE {
             let path = memory.read_string(asked.args[0], PATH_BYTES)?;
@@ -144,7 +141,7 @@ impl Node {
             return Ok(if self.mesh.is_some() { Turn::Go(wanted) } else { Turn::Local });
         }
         if asked.nr == IPC_GOT {
-            self.note_number(pid, asked.args)?;
+            self.note_number((pid, tid), asked.args)?;
             return Ok(Turn::Local);
         }
         let wish = MapWish { fd: asked.fd, args: asked.args };

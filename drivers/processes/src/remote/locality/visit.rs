@@ -9,6 +9,7 @@
 //! says that he may leave. Segments that are attached move with all who have them, as mapped files do. Who has a message queue open stays,
 //! so these are all made at one node.
 
+use super::numbering::MakersTurn;
 use crate::moving::MapWish;
 use crate::node::Node;
 use crate::remote::naming::unix::is_listed;
@@ -20,7 +21,7 @@ use dunix_linux::{Errno, Result, segments};
 use dunix_wire::processes::{CallOutcome, IpcKind, MoveRequest, MoveWish, SharedName};
 use rustix::fs::{fstat, stat};
 use std::cell::LazyCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -50,8 +51,10 @@ const TURNS_MAX: usize = 3;
 /// What a process has asked for since it executed its program.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct IpcUse {
-    /// It is about to get a number.
-    asks: bool,
+    /// Its threads that are in shmget(2), semget(2) or msgget(2).
+    asks: BTreeMap<Pid, Ask>,
+    /// For which its last move was refused.
+    refused_for: Option<Bond>,
     /// Numbers that it has got.
     numbers: Vec<(IpcKind, i32)>,
     /// There are more than [`NUMBERS_MAX`].
@@ -60,18 +63,72 @@ pub(crate) struct IpcUse {
     undoing: BTreeSet<i32>,
 }
 
+/// A thread's call for a number.
+#[derive(Clone, Debug)]
+struct Ask {
+    /// The key that it may make: this node does not give that up meanwhile.
+    makes: Option<(IpcKind, i32)>,
+    /// It has been told to make its call here.
+    is_due: bool,
+    _turn: Option<MakersTurn>,
+}
+
+/// What keeps a process at this node.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Bond {
+    /// It has something to be undone, or knows too many numbers.
+    Lasting,
+    /// It knows this number.
+    Object(IpcKind, i32),
+    /// It is about to get one.
+    Asking,
+}
+
+impl Bond {
+    /// Whether another try is worth it.
+    fn has_passed(self) -> bool {
+        match self {
+            Bond::Lasting => false,
+            Bond::Object(kind, number) => !exists(kind, number),
+            Bond::Asking => true,
+        }
+    }
+}
+
+/// Most threads of a process that ask at a time; beyond that one is forgotten.
+const ASKS_MAX: usize = 4096;
 /// Most numbers of a process that are told apart.
 const NUMBERS_MAX: usize = 64;
 
 impl IpcUse {
     /// Whether it knows numbers that mean something here and nothing elsewhere; `attached`: segments that would go with it.
-    pub(crate) fn is_bound(&self, attached: &[i32]) -> bool {
+    pub(crate) fn bond(&self, attached: &[i32]) -> Option<Bond> {
+        if self.are_more || self.has_undoing() {
+            return Some(Bond::Lasting);
+        }
         let goes = |kind, number| kind == IpcKind::SharedMemory && attached.contains(&number);
-        let mut numbers = self.numbers.iter();
-        self.asks
-            || self.are_more
-            || self.has_undoing()
-            || numbers.any(|&(kind, number)| !goes(kind, number) && exists(kind, number))
+        let mut numbers = self.numbers.iter().copied();
+        match numbers.find(|&(kind, number)| !goes(kind, number) && exists(kind, number)) {
+            Some((kind, number)) => Some(Bond::Object(kind, number)),
+            None => self.asks.values().any(|ask| ask.is_due).then_some(Bond::Asking),
+        }
+    }
+
+    /// It has not moved because of this.
+    pub(crate) fn note_refusal(&mut self, bond: Bond) {
+        self.refused_for = Some(bond);
+    }
+
+    /// Whether one of its threads may be making an object with this key.
+    pub(crate) fn may_make(&self, kind: IpcKind, key: i32) -> bool {
+        self.asks.values().any(|ask| ask.makes == Some((kind, key)))
+    }
+
+    fn ask(&mut self, tid: Pid, ask: Ask) {
+        if self.asks.len() >= ASKS_MAX {
+            self.asks.pop_first();
+        }
+        self.asks.insert(tid, ask);
     }
 
     /// Whether the end of its process at this node's kernel would change a semaphore.
@@ -108,16 +165,16 @@ impl IpcUse {
 
     /// What a child knows.
     pub(crate) fn for_child(&self) -> IpcUse {
-        IpcUse { asks: false, undoing: BTreeSet::new(), ..self.clone() }
+        IpcUse { numbers: self.numbers.clone(), are_more: self.are_more, ..IpcUse::default() }
     }
 
     /// A call has returned.
-    fn learn(&mut self, kind: IpcKind, number: Option<i32>) {
-        self.asks = false;
+    fn learn(&mut self, tid: Pid, kind: IpcKind, number: Option<i32>) {
+        self.asks.remove(&tid);
         let Some(number) = number.filter(|number| !self.numbers.contains(&(kind, *number))) else {
             return;
         };
-        if self.numbers.len() == NUMBERS_MAX {
+        if self.numbers.len() == NUMBERS_MAX && !self.are_more {
             self.numbers.retain(|&(kind, number)| exists(kind, number));
         }
         if self.numbers.len() < NUMBERS_MAX {
@@ -237,8 +294,16 @@ impl Wanted {
         Ok(Some(Wanted::Queue { name, makes }))
     }
 
+    /// Kind and key of the object of System V IPC that may be made.
+    fn makes(&self) -> Option<(IpcKind, i32)> {
+        match *self {
+            Wanted::Object { kind, key, makes } if makes || key == PRIVATE => Some((kind, key)),
+            _ => None,
+        }
+    }
+
     /// Whether no other node can have it.
-    pub(crate) fn is_new(&self) -> bool {
+    fn is_new(&self) -> bool {
         match self {
             Wanted::Object { key, .. } => *key == PRIVATE,
             // The kernel says what is wrong with a name that none can have.
@@ -288,38 +353,72 @@ impl Wanted {
 }
 
 impl Node {
-    /// The process is about to learn the number of an object.
-    pub(crate) fn note_use(&self, pid: Pid, wanted: &Wanted) {
-        if let Wanted::Object { kind, key, makes } = *wanted
-            && (makes || key == PRIVATE)
+    /// Works on what a process has asked for, if it is here.
+    pub(crate) fn with_ipc<R>(&self, pid: Pid, work: impl FnOnce(&mut IpcUse) -> R) -> Option<R> {
+        self.with(|state, _| state.locals.get_mut(&pid).map(|local| work(&mut local.ipc)))
+    }
+
+    /// Whether a thread may make its call for an object or a message queue here at once: there is nobody to ask or to wait for.
+    pub(crate) fn try_get_here(&self, thread: (Pid, Pid), wanted: &Wanted) -> bool {
+        if !wanted.is_new() && self.mesh.is_some() {
+            return false;
+        }
+        if matches!(wanted, Wanted::Object { .. }) {
+            match wanted.makes().map(|(kind, _)| self.numbering.try_turn(kind, &self.runtime)) {
+                Some(None) => return false,
+                turn => self.note_use(thread, wanted, turn.flatten()),
+            }
+        }
+        true
+    }
+
+    /// Brings a thread to where it gets the number of an object, and waits for its turn if it may make that.
+    async fn go_to_get(
+        self: &Arc<Node>,
+        (pid, tid): (Pid, Pid),
+        wanted: &Arc<Wanted>,
+        cancelled: &Notify,
+    ) -> Result<()> {
+        let makes = wanted.makes();
+        self.with_ipc(pid, |ipc| ipc.ask(tid, Ask { makes, is_due: false, _turn: None }));
+        if !wanted.is_new() && self.mesh.is_some() {
+            self.go_to_keeper(pid, wanted, cancelled).await?;
+        }
+        let turn = match makes {
+            Some((kind, _)) => tokio::select! {
+                biased;
+                () = cancelled.notified() => return Err(Errno::INTR),
+                turn = self.numbering.turn(kind, &self.runtime) => Some(turn),
+            },
+            None => None,
+        };
+        self.note_use((pid, tid), wanted, turn);
+        Ok(())
+    }
+
+    /// The thread is about to learn the number of an object.
+    fn note_use(&self, (pid, tid): (Pid, Pid), wanted: &Wanted, turn: Option<MakersTurn>) {
+        let makes = wanted.makes();
+        if let Some((kind, _)) = makes
             && let Err(error) = number_next(kind, self.id)
         {
             tracing::debug!(%error, "an object may get a number that another node has");
         }
-        if matches!(wanted, Wanted::Object { .. }) {
-            self.with(|state, _| {
-                let local = state.locals.get_mut(&pid);
-                local.into_iter().for_each(|local| local.ipc.asks = true);
-            });
-        }
+        self.with_ipc(pid, |ipc| ipc.ask(tid, Ask { makes, is_due: true, _turn: turn }));
     }
 
     /// It will tell of each object anew before it uses that.
     pub(crate) fn forget_numbers(&self, pid: Pid) {
-        self.with(|state, _| {
-            if let Some(local) = state.locals.get_mut(&pid) {
-                local.ipc.forget_numbers();
-            }
-        });
+        self.with_ipc(pid, IpcUse::forget_numbers);
     }
 
     /// It has learnt it, or has not. `args`: the number of the system call, what that returned, and whether something is to be undone.
-    pub(crate) fn note_number(&self, pid: Pid, args: [u64; 5]) -> Result<()> {
+    pub(crate) fn note_number(&self, (pid, tid): (Pid, Pid), args: [u64; 5]) -> Result<()> {
         let kind = kind_of(args[0])?;
         let number = i32::try_from(args[1].cast_signed()).ok().filter(|number| *number >= 0);
         self.with(|state, _| {
             let Some(local) = state.locals.get_mut(&pid) else { return };
-            local.ipc.learn(kind, number);
+            local.ipc.learn(tid, kind, number);
             if let (Some(number), 1) = (number, args[2]) {
                 local.ipc.note_undoing(number);
             }
@@ -329,10 +428,19 @@ impl Node {
 
     /// Begins to bring a process to the node that has what it wants; the ticket of the call. Its outcome is [`REMOTE_NOT`] if that
     /// is this node.
-    pub(crate) fn begin_going(self: &Arc<Node>, pid: Pid, wanted: Wanted) -> Result<u64> {
+    pub(crate) fn begin_going(
+        self: &Arc<Node>,
+        (pid, tid): (Pid, Pid),
+        wanted: Wanted,
+    ) -> Result<u64> {
         self.begin_exchange(pid, |node, ticket, cancelled| async move {
             let wanted = Arc::new(wanted);
-            node.go_to_keeper(pid, &wanted, &cancelled).await?;
+            if !matches!(*wanted, Wanted::Object { .. }) {
+                node.go_to_keeper(pid, &wanted, &cancelled).await?;
+            } else if let Err(errno) = node.go_to_get((pid, tid), &wanted, &cancelled).await {
+                node.with_ipc(pid, |ipc| ipc.asks.remove(&tid));
+                return Err(errno);
+            }
             let mapped = match &*wanted {
                 Wanted::File(file, wish) => {
                     node.map_if_spread((pid, ticket), file, *wish, &cancelled).await
@@ -435,6 +543,9 @@ impl Node {
             let local = state.locals.get_mut(&pid);
             (local.is_some_and(|local| local.settled.was_just_refused(to)), state.host_pid(pid))
         });
+        // Another thread may have had an object here for a moment only.
+        let bond = self.with_ipc(pid, |ipc| ipc.refused_for.take_if(|_| was_refused)).flatten();
+        let was_refused = was_refused && !bond.is_some_and(Bond::has_passed);
         was_refused || host_pid.is_some_and(|host_pid| self.check_namespaces(host_pid).is_err())
     }
 
@@ -468,11 +579,7 @@ impl Node {
         let named = self.runtime.spawn_blocking(move || asked.name(&node));
         let name = named.await.unwrap_or(Err(Errno::IO))?;
         let Some((name, claims)) = name else { return Ok(None) };
-        let keeper = self.other_keeper_of(pid, name, claims).await?;
-        if keeper.is_none() {
-            self.note_use(pid, wanted);
-        }
-        Ok(keeper)
+        self.other_keeper_of(pid, name, claims).await
     }
 
     /// Which other node has the object of a number: the one that made it, unless it is a segment that has moved.
@@ -578,15 +685,31 @@ mod tests {
             made => made.unwrap(),
         };
         let mut used = IpcUse::default();
-        assert!(!used.is_bound(&[]));
-        used.asks = true;
-        assert!(used.is_bound(&[]) && !used.for_child().is_bound(&[]));
-        used.learn(IpcKind::SharedMemory, Some(23 << 15 | 4712));
-        used.learn(IpcKind::SharedMemory, Some(23 << 15 | 4713));
-        assert!(used.is_bound(&[]) && used.for_child().is_bound(&[]), "one is there");
-        assert!(!used.is_bound(&[23 << 15 | 4712]), "it goes along, and the other is no more");
+        assert_eq!(used.bond(&[]), None);
+        let tid = Pid::new(7).unwrap();
+        used.learn(tid, IpcKind::SharedMemory, Some(23 << 15 | 4712));
+        used.learn(tid, IpcKind::SharedMemory, Some(23 << 15 | 4713));
+        assert!(!used.bond(&[]).unwrap().has_passed(), "one is there");
+        assert_eq!(used.for_child().bond(&[]), used.bond(&[]));
+        assert_eq!(used.bond(&[23 << 15 | 4712]), None, "it goes along, and the other is no more");
+        assert!(Bond::Object(IpcKind::SharedMemory, 23 << 15 | 4713).has_passed());
         assert_eq!(used.segments(&[23 << 15 | 4712, 5]), [23 << 15 | 4712]);
         dunix_linux::segments::remove(23 << 15 | 4712).unwrap();
+    }
+
+    #[test]
+    fn each_thread_that_asks_keeps_its_key_and_its_process_here() {
+        let (mut used, kind) = (IpcUse::default(), IpcKind::Queue);
+        let [first, second] = [7, 8].map(|tid| Pid::new(tid).unwrap());
+        let ask = |is_due| Ask { makes: Some((kind, 42)), is_due, _turn: None };
+        used.ask(first, ask(false));
+        assert_eq!((used.bond(&[]), used.may_make(kind, 42)), (None, true));
+        used.ask(second, ask(true));
+        used.learn(first, kind, None);
+        assert_eq!((used.bond(&[]), used.may_make(kind, 42)), (Some(Bond::Asking), true));
+        assert_eq!(used.for_child().bond(&[]), None);
+        used.learn(second, kind, None);
+        assert_eq!((used.bond(&[]), used.may_make(kind, 42)), (None, false));
     }
 
     #[test]

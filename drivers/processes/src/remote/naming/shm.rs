@@ -281,6 +281,11 @@ impl Node {
 
     /// Whether a process of this node may be making the name right now. One that has left claims it anew where it is.
     pub(super) fn is_being_made(&self, name: &SharedName) -> bool {
+        if let SharedName::Key(kind, key) = *name
+            && self.look(|state| state.locals.values().any(|local| local.ipc.may_make(kind, key)))
+        {
+            return true;
+        }
         let Some(pid) = self.claims.maker(name) else { return false };
         self.look(|state| state.locals.contains_key(&pid) && state.moves.leaving_by(pid).is_none())
     }
