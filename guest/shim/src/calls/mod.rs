@@ -323,7 +323,10 @@ fn with_daemon(thread: &Thread, context: &Context, number: u64, args: [u64; 6]) 
             return Some(socket::bind_port(thread, context, args));
         }
         nr::SENDTO | nr::SENDMSG if let Some(letter) = unix::Letter::of(number, args) => {
-            return Some(unix::send(thread, context, number, args, &letter));
+            return Some(Answer::Return(unix::send(thread, context, number, args, &letter)));
+        }
+        nr::SENDMMSG if unix::has_letters(args) => {
+            return Some(Answer::Return(unix::send_all(thread, context, args)));
         }
         nr::INOTIFY_ADD_WATCH if inotify::goes_home(thread, context.mask, args) => {
             return Some(Answer::Return(crate::arch::gadget::NOT_BEGUN));

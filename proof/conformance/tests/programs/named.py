@@ -4,7 +4,7 @@ A case is a parent and other programs, which inherit nothing but their standard 
     named.py CASE...             runs the parents of these cases
     named.py child CASE WORD...  is another program
 """
-import array, errno, os, re, select, signal, socket, stat, struct, subprocess, sys
+import array, ctypes, errno, os, re, select, signal, socket, stat, struct, subprocess, sys
 
 CASES, CHILDREN = {}, {}
 SELF = os.path.abspath(__file__)
@@ -459,6 +459,22 @@ def unix_correspondents():
     while other.ask("send s x") != "ECONNREFUSED":
         pass
     say("refused", other.end())
+
+
+@case
+def unix_batches():
+    """sendmmsg(2) to names, up to one that nobody has."""
+    here, other = unix("datagrams"), Other("client")
+    here.bind("here")
+    say(other.ask("make s datagrams"), other.ask("bind s there"))
+    names = [array.array("B", b"\1\0" + name) for name in (b"there", b"here", b"there", b"none", b"here")]
+    # Each says its own address: struct iovec, struct mmsghdr.
+    parts, batch = [array.array("Q", name.buffer_info()) for name in names], array.array("Q")
+    for part in parts:
+        batch.extend([*part, part.buffer_info()[0], 1, 0, 0, 0, 0])
+    sent = ctypes.CDLL(None).sendmmsg(here.fileno(), ctypes.c_void_p(batch.buffer_info()[0]), len(names), 0)
+    assert sent == 3, sent
+    say(list(batch[7::8]), other.ask("receive s x"), here.recv(9), other.ask("receive s x"), other.end())
 
 
 def senders_of(socks, other):

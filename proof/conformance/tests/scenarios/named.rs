@@ -51,6 +51,8 @@ cases! {
     unix_letters;
     /// unix(7): datagrams between names, one or both of which are connected.
     unix_correspondents;
+    /// sendmmsg(2): datagrams to several names.
+    unix_batches;
     /// unix(7), `SO_PASSCRED`: who sends to a name.
     unix_senders;
     /// connect(2): `ECONNREFUSED`, `ENOENT`, `EPROTOTYPE`, names that change.

@@ -516,11 +516,16 @@ fn has_messages(thread: &Thread, fd: u64) -> bool {
 
 /// recvmmsg(2), sendmmsg(2): message by message. An error after the first ends the call with the count.
 pub(crate) fn messages(thread: &Thread, mask: SigSet, number: u64, args: [u64; 6]) -> i64 {
-    let [fd, _, _, mut flags, ..] = args;
     let one = if number == nr::RECVMMSG { nr::RECVMSG } else { nr::SENDMSG };
+    each_message(thread, args, |args| run(thread, mask, one, args))
+}
+
+/// The same, where `call` makes each recvmsg(2) or sendmsg(2).
+pub(crate) fn each_message(thread: &Thread, args: [u64; 6], call: impl Fn([u64; 6]) -> i64) -> i64 {
+    let [fd, _, _, mut flags, ..] = args;
     let mut done = 0;
     for at in socket::messages(args) {
-        let result = run(thread, mask, one, [fd, at.0, flags & !MSG_WAITFORONE, 0, 0, 0]);
+        let result = call([fd, at.0, flags & !MSG_WAITFORONE, 0, 0, 0]);
         if result < 0 {
             return if done > 0 { done } else { result };
         }

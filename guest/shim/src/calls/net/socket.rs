@@ -101,7 +101,7 @@ pub(crate) fn try_handle(
             Some(Answer::from(Err(Errno::ENOENT)))
         }
         nr::SENDMSG => prepare_send(thread, context, number, args)
-            .or_else(|| send_message(thread, context, args)),
+            .or_else(|| send_message(thread, context, args).map(Answer::Return)),
         nr::RECVMSG => receive_message(thread, context, args),
         _ => None,
     }
@@ -544,11 +544,11 @@ impl Drop for Tokens {
 }
 
 /// sendmsg(2), if a message may carry more than bytes.
-pub(super) fn send_message(thread: &Thread, context: &Context, args: [u64; 6]) -> Option<Answer> {
+pub(super) fn send_message(thread: &Thread, context: &Context, args: [u64; 6]) -> Option<i64> {
     share(thread, GuestAddr(args[1])).then(|| {
         let transfer = Transfer::new(thread, context.mask, nr::SENDMSG, args, host::now());
         // SAFETY: the guest's own call.
-        Answer::Return(unsafe { transfer.complete(NOT_BEGUN) })
+        unsafe { transfer.complete(NOT_BEGUN) }
     })
 }
 

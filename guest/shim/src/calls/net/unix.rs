@@ -173,6 +173,24 @@ impl Letter {
     }
 }
 
+/// Whether a message of a sendmmsg(2) is to a name.
+#[inline(never)] // Its buffer would be on the stack of every call.
+pub(crate) fn has_letters(args: [u64; 6]) -> bool {
+    socket::messages(args).any(|at| Letter::of(nr::SENDMSG, [0, at.0, 0, 0, 0, 0]).is_some())
+}
+
+/// Such a sendmmsg(2).
+#[inline(never)] // Its buffer would be on the stack of every call.
+pub(crate) fn send_all(thread: &Thread, context: &Context, args: [u64; 6]) -> i64 {
+    remote::each_message(thread, args, |args| match Letter::of(nr::SENDMSG, args) {
+        Some(letter) => send(thread, context, nr::SENDMSG, args, &letter),
+        None => {
+            socket::share(thread, GuestAddr(args[1]));
+            remote::run(thread, context.mask, nr::SENDMSG, args)
+        }
+    })
+}
+
 /// sendto(2), sendmsg(2) to a name.
 #[inline(never)] // Its buffers would be on the stack of every call.
 pub(crate) fn send(
@@ -181,7 +199,7 @@ pub(crate) fn send(
     number: u64,
     args: [u64; 6],
     letter: &Letter,
-) -> Answer {
+) -> i64 {
     let refused = Errno::ECONNREFUSED.as_result();
     for _ in 0..TURNS_MAX {
         let parks = park::count();
@@ -190,29 +208,25 @@ pub(crate) fn send(
             nr::SENDMSG if !is_far => socket::send_message(thread, context, args),
             _ => None,
         };
-        let result = match changed {
-            Some(Answer::Return(result)) => result,
-            Some(answer) => return answer,
-            None => remote::run(thread, context.mask, number, args),
-        };
+        let result = changed.unwrap_or_else(|| remote::run(thread, context.mask, number, args));
         // What has brought a letter of another node's socket shows its abstract name for a moment, and takes nothing.
         let is_shown_only = result == Errno::EPIPE.as_result()
             && letter.name.is_abstract()
             && option(thread, args[0], SO_TYPE) == Some(SOCK_DGRAM)
             && !is_shut_down(thread, args[0]);
         if result != refused && !is_shown_only {
-            return Answer::Return(result);
+            return result;
         }
         match send_elsewhere(thread, context, number, args, letter) {
             // As for connect(2).
             Attempt::Ended(result) if result != refused || park::count() == parks => {
-                return Answer::Return(result);
+                return result;
             }
-            _ if thread.first_noted().is_some() => return Answer::Return(NOT_BEGUN),
+            _ if thread.first_noted().is_some() => return NOT_BEGUN,
             Attempt::Ended(_) | Attempt::Here(_) => {}
         }
     }
-    Answer::Return(refused)
+    refused
 }
 
 /// Lets the node send a datagram to the socket that has the name.
