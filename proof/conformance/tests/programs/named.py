@@ -4,7 +4,7 @@ A case is a parent and other programs, which inherit nothing but their standard 
     named.py CASE...             runs the parents of these cases
     named.py child CASE WORD...  is another program
 """
-import array, ctypes, errno, os, re, select, signal, socket, stat, struct, subprocess, sys
+import array, ctypes, errno, os, re, select, signal, socket, stat, struct, subprocess, sys, threading
 
 CASES, CHILDREN = {}, {}
 SELF = os.path.abspath(__file__)
@@ -475,6 +475,36 @@ def unix_batches():
     sent = ctypes.CDLL(None).sendmmsg(here.fileno(), ctypes.c_void_p(batch.buffer_info()[0]), len(names), 0)
     assert sent == 3, sent
     say(list(batch[7::8]), other.ask("receive s x"), here.recv(9), other.ask("receive s x"), other.end())
+
+
+@child
+def busy(name):
+    """Sends without an end, and takes all that comes."""
+    sock = unix("datagrams")
+    sock.bind(address_of(name))
+    threading.Thread(target=lambda: list(iter(lambda: sock.recv(9), b"")), daemon=True).start()
+    while name_of(sock.sendto, b"x", "full") == 1:
+        pass
+
+
+@case
+def unix_busy_name():
+    """An abstract name is reached while its socket sends to somebody else; not if it is connected to him."""
+    full, name, found = unix("datagrams"), "@named-%d" % os.getpid(), set()
+    full.bind("full")
+    other = Other("busy", name)
+    full.recv(9)
+
+    def reach(address):
+        with unix("datagrams") as sock:
+            return name_of(sock.sendto, b"x", address), name_of(sock.connect, address)
+    for _ in range(30):
+        found.add(reach(address_of(name)))
+    taken = unix("datagrams")
+    taken.bind(address_of(name + "t")), taken.connect("full")
+    say(found, reach(taken.getsockname()))
+    full.close()
+    say(other.end())
 
 
 def senders_of(socks, other):

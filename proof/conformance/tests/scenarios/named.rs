@@ -53,6 +53,8 @@ cases! {
     unix_correspondents;
     /// sendmmsg(2): datagrams to several names.
     unix_batches;
+    /// unix(7): an abstract name is reached while its socket sends to somebody else.
+    unix_busy_name;
     /// unix(7), `SO_PASSCRED`: who sends to a name.
     unix_senders;
     /// connect(2): `ECONNREFUSED`, `ENOENT`, `EPROTOTYPE`, names that change.

@@ -4,7 +4,8 @@
 //! sendto --refused by this kernel--> the name's keeper: a socket of its own, connected there, sends it and is closed
 //! ```
 //! That socket shows the name that the sender's is bound to. An answer to it is refused where it is given, and finds its way as the
-//! letter did. An abstract name cannot be shown without having it: that socket has it for this moment, and takes nothing (`EPIPE`).
+//! letter did. An abstract name cannot be shown without having it: that socket has it for this moment, and takes nothing (`EPIPE` for its receiver,
+//! `EPERM` for others).
 
 use super::unix::{Named, own_abstract_name};
 use crate::call::Caller;

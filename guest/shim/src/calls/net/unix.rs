@@ -63,6 +63,12 @@ impl Name {
         self.address[NAME_AT] == 0
     }
 
+    /// Whether a result may be of the socket that has this name while it brings a letter of another node's to somebody else. That is
+    /// connected to him; what the name's own socket says, its keeper knows.
+    fn may_be_lent(&self, result: i64) -> bool {
+        self.is_abstract() && result == Errno::EPERM.as_result()
+    }
+
     /// A descriptor that stands for the file.
     fn handle(&self, flags: u64) -> Result<u64, Errno> {
         let path = self.address[NAME_AT..].as_ptr() as u64;
@@ -140,14 +146,15 @@ pub(crate) fn connect(thread: &Thread, context: &Context, args: [u64; 6]) -> Ans
     for _ in 0..TURNS_MAX {
         let parks = park::count();
         let result = remote::run(thread, context.mask, nr::CONNECT, args);
-        if result != refused {
+        if result != refused && !name.may_be_lent(result) {
             return Answer::Return(result);
         }
         match elsewhere(thread, context, args, &name) {
-            // Each of two nodes may have taken the socket for the other's.
-            Attempt::Ended(result) if result != refused || park::count() == parks => {
+            // After a move each of two nodes may have taken the socket for the other's.
+            Attempt::Ended(there) if there == refused && park::count() == parks => {
                 return Answer::Return(result);
             }
+            Attempt::Ended(there) if there != refused => return Answer::Return(there),
             _ if thread.first_noted().is_some() => return Answer::Return(NOT_BEGUN),
             Attempt::Ended(_) | Attempt::Here(_) => {}
         }
@@ -214,14 +221,14 @@ pub(crate) fn send(
             && letter.name.is_abstract()
             && option(thread, args[0], SO_TYPE) == Some(SOCK_DGRAM)
             && !is_shut_down(thread, args[0]);
-        if result != refused && !is_shown_only {
+        let result = if is_shown_only { refused } else { result };
+        if result != refused && !letter.name.may_be_lent(result) {
             return result;
         }
         match send_elsewhere(thread, context, number, args, letter) {
             // As for connect(2).
-            Attempt::Ended(result) if result != refused || park::count() == parks => {
-                return result;
-            }
+            Attempt::Ended(there) if there == refused && park::count() == parks => return result,
+            Attempt::Ended(there) if there != refused => return there,
             _ if thread.first_noted().is_some() => return NOT_BEGUN,
             Attempt::Ended(_) | Attempt::Here(_) => {}
         }
