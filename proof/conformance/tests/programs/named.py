@@ -507,6 +507,29 @@ def unix_busy_name():
     say(other.end())
 
 
+@child
+def hasty():
+    """Sends numbers without waiting until there is no room, and says how many."""
+    sock, count = unix("datagrams"), 0
+    sock.setblocking(False)
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, struct.pack("2q", 0, 1))
+    sock.bind("hasty"), sock.connect("slow")
+    while ready(sock.fileno(), select.POLLOUT, 100):
+        sock.send(b"%d" % count)
+        count += 1
+    say(count)
+
+
+@case
+def unix_full_queue():
+    """All arrives that a connected socket with a name has sent, also after its end."""
+    here = unix("datagrams")
+    here.bind("slow")
+    other = Other("hasty")
+    count = int(other.hear())
+    say(other.end(), count > 0, all(int(here.recv(9)) == number for number in range(count)))
+
+
 def senders_of(socks, other):
     """What sockets are told of who has sent to them."""
     for sock in socks:

@@ -55,6 +55,8 @@ cases! {
     unix_batches;
     /// unix(7): an abstract name is reached while its socket sends to somebody else.
     unix_busy_name;
+    /// unix(7): a full queue loses nothing of who does not wait.
+    unix_full_queue;
     /// unix(7), `SO_PASSCRED`: who sends to a name.
     unix_senders;
     /// connect(2): `ECONNREFUSED`, `ENOENT`, `EPROTOTYPE`, names that change.

@@ -11,6 +11,7 @@ use crate::node::{Node, lock};
 use crate::remote::holder::calls::FOREVER;
 use crate::remote::home::execute::failed;
 use crate::remote::home::waiting::until_cancelled;
+use crate::remote::home::watch::ready_now;
 use crate::remote::relays::pump::watch;
 use dunix_ids::{NodeId, Pid};
 use dunix_linux::messages::{self, Message};
@@ -21,6 +22,7 @@ use dunix_wire::processes::{
     CallArguments, CallExtra, CallOutcome, CallerJob, ConnectWish, ProcessesCall, ProcessesMessage,
     RemoteCallRequest,
 };
+use rustix::event::PollFlags;
 use rustix::fs::fstat;
 use rustix::io::fcntl_dupfd_cloexec;
 use rustix::net::{
@@ -41,6 +43,8 @@ const STAND_INS_MAX: usize = 1024;
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// `MSG_DONTWAIT`
 const AT_ONCE: i32 = 0x40;
+/// `SOL_SOCKET`, `SO_SNDTIMEO`
+const SEND_LIMIT: (i32, i32) = (1, 21);
 
 /// The stand-ins of this node.
 #[derive(Debug, Default)]
@@ -92,9 +96,12 @@ impl Node {
     pub(super) async fn correspond(
         self: &Arc<Node>,
         client: OwnedFd,
-        wish: ConnectWish,
+        mut wish: ConnectWish,
         cancelled: &Notify,
     ) -> Result<()> {
+        // What the stand-in has taken counts as sent: it waits for room, however little the client would.
+        wish.is_nonblocking = false;
+        wish.settings.retain(|(level, name, _)| (*level, *name) != SEND_LIMIT);
         let keeper = self.find_keeper(wish.name.clone(), false).await?;
         let keeper = keeper.filter(|keeper| *keeper != self.id).ok_or(Errno::CONNREFUSED)?;
         let job = self.look(|state| state.job_of(wish.pid)).ok_or(Errno::SRCH)?;
@@ -155,16 +162,12 @@ impl Node {
             Ok((number, queue))
         });
         let Ok((own, queue)) = own else { return };
-        let is_connected = || {
-            let state = u32::try_from(client).ok().map(|client| SocketDiag::open()?.look(client));
-            matches!(state, Some(Ok(Some(state))) if u64::from(state.peer) == own)
-        };
         let hands = self.passing.hands();
         let mut room = vec![0; DATAGRAM_BYTES_MAX];
         loop {
             let mut ready = match tokio::time::timeout(LOOK_EVERY, queue.readable()).await {
                 Ok(Ok(ready)) => ready,
-                Err(_) if is_connected() => continue,
+                Err(_) if is_in_use(&stand_in.socket, own, client) => continue,
                 _ => return,
             };
             let receive = || messages::receive(queue.get_ref().as_fd(), &mut room, AT_ONCE);
@@ -234,6 +237,13 @@ impl Node {
     }
 }
 
+/// Whether a stand-in, whose socket has the number `own`, has its client still, or what that has sent before it left.
+fn is_in_use(socket: &OwnedFd, own: u64, client: u64) -> bool {
+    let state = u32::try_from(client).ok().map(|client| SocketDiag::open()?.look(client));
+    matches!(state, Some(Ok(Some(state))) if u64::from(state.peer) == own)
+        || ready_now(socket) & PollFlags::IN.bits() != 0
+}
+
 /// The path of a socket for datagrams.
 pub(super) fn name_of(socket: &OwnedFd) -> Vec<u8> {
     let is_datagrams = sockopt::socket_type(socket) == Ok(SocketType::DGRAM);
@@ -255,6 +265,16 @@ fn errno_of(outcome: &CallOutcome) -> Option<Errno> {
 mod tests {
     use super::*;
     use std::os::unix::net::UnixDatagram;
+
+    #[test]
+    fn a_stand_in_stays_for_the_last_datagram_of_its_client() {
+        let (client, socket) = UnixDatagram::pair().unwrap();
+        let socket = OwnedFd::from(socket);
+        let (own, gone) = (fstat(&socket).unwrap().st_ino, u64::MAX);
+        assert!(!is_in_use(&socket, own, gone));
+        client.send(b"last").unwrap();
+        assert!(is_in_use(&socket, own, gone));
+    }
 
     #[test]
     fn the_stand_in_of_a_connected_socket_is_found_by_its_name() {
