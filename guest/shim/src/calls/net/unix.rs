@@ -180,10 +180,15 @@ impl Letter {
     }
 }
 
-/// Whether a message of a sendmmsg(2) is to a name.
+/// Whether a message of a sendmmsg(2) is to a name. The first address tells: a Unix socket gets past none of another family.
 #[inline(never)] // Its buffer would be on the stack of every call.
 pub(crate) fn has_letters(args: [u64; 6]) -> bool {
-    socket::messages(args).any(|at| Letter::of(nr::SENDMSG, [0, at.0, 0, 0, 0, 0]).is_some())
+    let has_address = |at: &GuestAddr| {
+        guest::read::<[u64; 2]>(*at)
+            .is_ok_and(|[address, bytes]| address != 0 && host::uint_arg(bytes) != 0)
+    };
+    let first = socket::messages(args).find(has_address);
+    first.is_some_and(|at| Letter::of(nr::SENDMSG, [0, at.0, 0, 0, 0, 0]).is_some())
 }
 
 /// Such a sendmmsg(2).
