@@ -62,6 +62,20 @@ def ready(fd, events, wait=5000):
     return [found for _, found in poller.poll(wait)]
 
 
+def node_of(pid):
+    with open("/proc/%d/status" % pid) as status:
+        return re.search(r"Node:\s*(\S+)", status.read())[1]
+
+
+@child
+def apart(name, *words):
+    """Is that other program, on another node than its parent."""
+    if os.path.exists("/dev/dunix") and (taken := node_of(os.getppid())) == node_of(os.getpid()):
+        move = [os.environ["DUNIX"], "move", "--alone", str(os.getpid()), "n2" if taken == "n1" else "n1"]
+        subprocess.run(move, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, check=True)
+    CHILDREN[name](*words)
+
+
 @child
 def user():
     """Does with FIFOs what the lines say."""
@@ -464,7 +478,7 @@ def unix_correspondents():
 @case
 def unix_batches():
     """sendmmsg(2) to names, up to one that nobody has."""
-    here, other = unix("datagrams"), Other("client")
+    here, other = unix("datagrams"), Other("apart", "client")
     here.bind("here")
     say(other.ask("make s datagrams"), other.ask("bind s there"))
     names = [array.array("B", b"\1\0" + name) for name in (b"there", b"here", b"there", b"none", b"here")]
@@ -491,8 +505,8 @@ def busy(name):
 def unix_busy_name():
     """An abstract name is reached while its socket sends to somebody else; not if it is connected to him."""
     full, name, found = unix("datagrams"), "@named-%d" % os.getpid(), set()
-    full.bind("full")
-    other = Other("busy", name)
+    full.bind("full"), full.settimeout(20)
+    other = Other("apart", "busy", name)
     full.recv(9)
 
     def reach(address):
@@ -524,8 +538,8 @@ def hasty():
 def unix_full_queue():
     """All arrives that a connected socket with a name has sent, also after its end."""
     here = unix("datagrams")
-    here.bind("slow")
-    other = Other("hasty")
+    here.bind("slow"), here.settimeout(20)
+    other = Other("apart", "hasty")
     count = int(other.hear())
     say(other.end(), count > 0, all(int(here.recv(9)) == number for number in range(count)))
 

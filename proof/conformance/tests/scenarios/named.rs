@@ -14,7 +14,8 @@ macro_rules! cases {
 }
 
 fn same(lab: &Lab, case: &str) -> Verdict {
-    let script = format!("cat > n.py <<'END'\n{PROGRAM}END\npython3 n.py {case}");
+    let dunix = dunix_conformance::binary()?;
+    let script = format!("cat > n.py <<'END'\n{PROGRAM}END\nDUNIX={dunix:?} python3 n.py {case}");
     same_everywhere(lab, &script)
 }
 
