@@ -84,7 +84,7 @@ pub(super) const LONG: [&str; 11] = [
 ];
 
 /// Those that ask nothing of a volume that others do not.
-const REPEATING: [&str; 15] = [
+const REPEATING: [&str; 18] = [
     "shared_offset_concurrent",
     "neighbours_wait_their_turn",
     "locks_exclude",
@@ -99,6 +99,9 @@ const REPEATING: [&str; 15] = [
     "unix_abstract",
     "unix_letters",
     "unix_correspondents",
+    "unix_batches",
+    "unix_busy_name",
+    "unix_full_queue",
     "unix_senders",
 ];
 
