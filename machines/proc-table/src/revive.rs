@@ -69,17 +69,23 @@ fn zombies_of(record: &ProcessRecord) -> impl Iterator<Item = &(Pid, Child)> {
 /// Says whether processes of a node could come back without anybody else; the first one is whom an image is asked of.
 ///
 /// # Errors
-/// [`Refusal::HasChildren`]; [`Refusal::KernelState`]: in a group that nobody of them leads; [`Refusal::TooLarge`].
+/// [`Refusal::HasChildren`]; [`Refusal::KernelState`]: in a group that nobody of them leads; [`Refusal::TooLarge`];
+/// [`Refusal::Regrouping`]: its parent has ended since it was counted among them.
 pub(crate) fn check_family(records: &[ProcessRecord]) -> Result<(), Refusal> {
     let family = Family::of(records).ok_or(Refusal::NoSuchProcess)?;
     if family.members.len() > PROCESSES_MAX {
         return Err(Refusal::TooLarge { what: "processes, more than an image holds".into() });
     }
+    let mut parents = BTreeSet::new();
     for record in records {
+        let has_parent = record.pid == family.root || parents.contains(&record.parent.pid);
+        parents.insert(record.pid);
         let is_stranger =
             |(pid, child): &&(Pid, Child)| !has_ended(child) && !family.members.contains(pid);
         let strangers = record.children.iter().filter(is_stranger).count();
-        let refusal = if strangers > 0 {
+        let refusal = if !has_parent {
+            Refusal::Regrouping
+        } else if strangers > 0 {
             Refusal::HasChildren { count: u32::try_from(strangers).unwrap_or(u32::MAX) }
         } else if family.place_of(record).is_none() {
             Refusal::KernelState { what: "the leader of its process group has ended".into() }

@@ -103,6 +103,12 @@ impl Fabric {
     }
 }
 
+fn start(table: &mut ProcTable, parent: Pid, host: u32) -> Pid {
+    let child = table.fork(NOW, parent, 17).expect("it runs");
+    table.bind_host(NOW, child, host).expect("it starts");
+    child
+}
+
 fn checkpoint(table: &mut ProcTable, pids: &[Pid]) -> Result<Vec<ProcessRecord>, Refusal> {
     let members: Vec<_> = pids.iter().map(|pid| (*pid, Rusage::default())).collect();
     table.begin_checkpoint(NOW, &members)
@@ -237,11 +243,6 @@ fn signals_wait_for_the_end_of_a_checkpoint() {
 fn a_family_comes_back_with_its_groups_and_zombies() {
     let mut fabric = Fabric::new();
     let table = &mut fabric.0[0];
-    let start = |table: &mut ProcTable, parent: Pid, host: u32| {
-        let child = table.fork(NOW, parent, 17).expect("it runs");
-        table.bind_host(NOW, child, host).expect("it starts");
-        child
-    };
     let above = table.spawn_root(NOW, RootSpec::default()).expect("the first");
     table.bind_host(NOW, above, 100).expect("it starts");
     let shell = start(table, above, 101);
@@ -320,4 +321,20 @@ fn a_family_comes_back_with_its_groups_and_zombies() {
     for pid in [shell, one, two, below] {
         assert_eq!(fabric.claim(1, pid, &[pid]), [Ok(Answer::Done)], "{pid} is free");
     }
+}
+
+/// No image with it could be restored.
+#[test]
+fn who_is_orphaned_while_its_tree_is_frozen_is_in_no_image() {
+    let mut fabric = Fabric::new();
+    let table = &mut fabric.0[0];
+    let shell = table.spawn_root(NOW, RootSpec::default()).expect("the first");
+    table.bind_host(NOW, shell, 100).expect("it starts");
+    let between = start(table, shell, 101);
+    let orphan = start(table, between, 102);
+    table.exited(NOW, between, ExitStatus::Exited(0), Rusage::default());
+    fabric.deliver();
+    let table = &mut fabric.0[0];
+    assert_eq!(checkpoint(table, &[shell, orphan]), Err(Refusal::Regrouping.about(orphan, shell)));
+    assert_eq!(checkpoint(table, &[shell]).map(|records| records.len()), Ok(1));
 }

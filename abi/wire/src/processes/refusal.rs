@@ -34,7 +34,7 @@ pub enum Refusal {
     AlreadyMoving,
     /// Pages of its last move are still on their way.
     StillArriving,
-    /// A setpgid or setsid of it is under way.
+    /// A setpgid or setsid of it is under way, or it has lost its parent while its tree was frozen.
     Regrouping,
     /// A thread did not come to a place where it can be moved from; what it does.
     NotParked { thread: Pid, state: String },
@@ -256,7 +256,7 @@ impl fmt::Display for Refusal {
             Refusal::Stopped { signal } => write!(f, "it is stopped by signal {signal}"),
             Refusal::AlreadyMoving => f.write_str("it is on its way to another node"),
             Refusal::StillArriving => f.write_str("pages of its last move are on their way"),
-            Refusal::Regrouping => f.write_str("it is changing its process group"),
+            Refusal::Regrouping => f.write_str("it is changing its process group or its parent"),
             Refusal::NotParked { thread, state } => write!(f, "thread {thread} is busy: {state}"),
             Refusal::Renamed { what } => write!(f, "{what} has just been renamed or removed"),
             Refusal::Traced => f.write_str("it is being traced"),

@@ -33,8 +33,9 @@ use tempfile::{Builder, NamedTempFile};
 /// How often a tree is tried whose processes start others elsewhere.
 const TRIES_MAX: usize = 20;
 const PAUSE: Duration = Duration::from_millis(10);
-/// Refusals that say so: they are there, or on their way.
-const APART: [&str; 4] = ["has-children", "starting", "already-moving", "still-arriving"];
+/// Refusals that say so: they are there, on their way, or have just left the tree.
+const APART: [&str; 5] =
+    ["has-children", "starting", "already-moving", "still-arriving", "regrouping"];
 /// How often progress is shown.
 const SHOWN_EVERY: Duration = Duration::from_millis(200);
 /// How long the node's word on a whole image is waited for after one of the next.
