@@ -15,6 +15,7 @@ use crate::moving::descriptors::joined_pipes::{SHARED, Streams, join};
 use crate::moving::pager::{Incoming, StageError};
 use crate::moving::parked::script::host;
 use crate::moving::process::freeze::{give_all_back, thaw_all};
+use crate::moving::process::image::goes_on;
 use crate::moving::sharing::objects::Journey;
 use crate::moving::{Frozen, Hidden, Objects};
 use crate::node::Node;
@@ -245,7 +246,10 @@ impl Node {
         asker.ends = frozen.iter().map(|one| one.ended(wish.pid)).collect();
         let written = self.write_image(wish, records, &mut frozen, asker);
         let written = tokio::time::timeout(IMAGE_WAIT, written).await;
-        let written = written.unwrap_or(Err(Refusal::TooSlow));
+        let members: Vec<_> = frozen.iter().map(|one| (one.pid(), one.host_pid())).collect();
+        let written = written
+            .unwrap_or(Err(Refusal::TooSlow))
+            .map_err(|refusal| end_among(&members, wish.pid).unwrap_or(refusal));
         asker.ends = JoinSet::new();
         let is_stopped = wish.stop && written.is_ok();
         if !is_stopped {
@@ -375,6 +379,12 @@ impl Node {
         self.offers.serve(self.id, pages, far);
         Incoming::over(near)
     }
+}
+
+/// The end of one of these processes, given with their host numbers. What else was seen of who is being killed is no reason.
+fn end_among(members: &[(Pid, u32)], asked: Pid) -> Option<Refusal> {
+    let (pid, _) = members.iter().find(|(_, host_pid)| !goes_on(*host_pid))?;
+    Some(Refusal::Ended.about(*pid, asked))
 }
 
 fn too_large(_: Malformed) -> Refusal {
@@ -738,6 +748,12 @@ fn differs(path: &[u8], what: &str) -> Refusal {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn who_is_gone_is_not_said_to_go_on() {
+        let of = |host_pid| end_among(&[(Pid::INIT, host_pid)], Pid::INIT);
+        assert_eq!((of(std::process::id()), of(u32::MAX)), (None, Some(Refusal::Ended)));
+    }
 
     #[tokio::test]
     async fn an_end_is_told_after_the_word_that_it_has_cut_short() {
