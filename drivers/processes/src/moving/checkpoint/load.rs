@@ -51,6 +51,8 @@ const FREED_WITHIN: Duration = Duration::from_secs(1);
 const FREED_PAUSE: Duration = Duration::from_millis(10);
 /// How long the end of shells or of descriptors is waited for; then their locks and ports may outlast a refusal.
 const ENDED_WITHIN: Duration = Duration::from_secs(10);
+/// How often their move to the node that was asked for is tried while they start programs; then they stay.
+const MOVES_MAX: usize = 8;
 
 /// What to restore a process with.
 #[derive(Debug)]
@@ -152,7 +154,12 @@ impl Processes {
             if let Some(to) = spec.node.filter(|to| *to != node.id) {
                 let wish = MoveWish { safe: true, company: Company::Family, ..MoveWish::default() };
                 let mut unclaimed = Unclaimed(self, Some(handle.pid));
-                refusal = self.move_to(handle.pid, to, wish).await.err();
+                for _ in 0..MOVES_MAX {
+                    refusal = self.move_to(handle.pid, to, wish).await.err();
+                    if refusal.as_ref().is_none_or(|why| why.name() != Refusal::Starting.name()) {
+                        break;
+                    }
+                }
                 unclaimed.1 = None;
             }
             // Of an end the exit status tells, and who has lost a companion has moved.
