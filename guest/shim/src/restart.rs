@@ -25,6 +25,7 @@ use crate::signal::deliver::{self, INTERRUPTED};
 use crate::thread::Thread;
 use dunix_guest_abi::signal::MOVE_SIGNAL;
 use dunix_shim_core::nr;
+use dunix_shim_core::signal::SigSet;
 use dunix_shim_core::time::Time;
 
 /// A span that a call may wait, kept as the instant of its end while the call is issued again.
@@ -191,7 +192,12 @@ fn is_barred(thread: &Thread, request: &Request) -> bool {
     has_daemon()
         && terminal::is_barred(thread, request.nr, request.args)
         && !thread.has_signal(request.mask)
-        && host::pending().without(request.mask).for_kernel().0 == 0
+        && !is_handler_due(thread, request.mask)
+}
+
+/// Whether a signal waits that would end a call with this mask. Others wait in the shim, too, as the SIGCONT that ends a stop there.
+pub(crate) fn is_handler_due(thread: &Thread, mask: SigSet) -> bool {
+    host::pending().within(thread.process().handled()).without(mask).for_kernel() != SigSet::EMPTY
 }
 
 /// Issues a call that may mean something else at another node, by its path: if a move comes before it or while it waits, the result is

@@ -19,6 +19,7 @@ use crate::fast;
 use crate::host;
 use crate::park;
 use crate::process::has_daemon;
+use crate::restart;
 use crate::signal::deliver;
 use crate::thread::Thread;
 use dunix_shim_core::nr;
@@ -102,7 +103,7 @@ pub(crate) fn before(thread: &Thread, context: &mut Context) {
     let has_waited = gadget::has_waited(context) && !matches!(number, nr::MMAP | nr::MREMAP);
     let is_read = matches!(number, nr::READ | nr::READV);
     // A signal that waits ends the call, or has the guest make it anew.
-    let is_cut = || has_waited && host::pending().without(context.mask).for_kernel().0 != 0;
+    let is_cut = || has_waited && restart::is_handler_due(thread, context.mask);
     if has_daemon() && terminal::is_barred(thread, number, context.call().1) && !is_cut() {
         // It has been stopped in this call, and continued in the background.
         return leave(thread, context);
