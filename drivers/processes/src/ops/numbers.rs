@@ -25,7 +25,8 @@ impl Node {
     pub(super) fn make_numbered(self: &Arc<Node>, call: DoorbellCall, make: Make) {
         let made = make(self, &call);
         if made != Err(NO_ROOM) && !self.waits_for_numbers(&made) {
-            return call.conclude(made);
+            // Who forks looks for the signals that his child has come too late for.
+            return self.conclude_in_order(call, made);
         }
         let (node, until) = (self.clone(), Instant::now() + NUMBERS_WAIT);
         self.runtime.spawn(async move {
@@ -50,7 +51,7 @@ impl Node {
                     }
                 }
                 if !node.waits_for_numbers(&made) || Instant::now() >= until {
-                    return call.conclude(made.map_err(shown));
+                    return node.conclude_in_order(call, made.map_err(shown));
                 }
                 // Whether it came is seen by the next try.
                 let _ = timeout_at(until, granted).await;

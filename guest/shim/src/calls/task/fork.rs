@@ -7,6 +7,7 @@
 
 use super::{first_thread, pidfd};
 use crate::arch::frame::Context;
+use crate::arch::gadget::NOT_BEGUN;
 use crate::arch::switch::{self, Clone};
 use crate::arch::syscall;
 use crate::calls::io::descriptor;
@@ -53,6 +54,9 @@ const SETTID_FLAGS: u64 = CLONE_PARENT_SETTID | CLONE_CHILD_SETTID;
 const AWAITED: u32 = 1;
 /// The same of one that has begun, and has not left.
 const BEGUN: u32 = 2;
+
+/// In the place of a child's number: the guest makes the call anew.
+const ANEW: u64 = NOT_BEGUN.cast_unsigned();
 
 /// What clone(2) or clone3(2) is asked for.
 #[derive(Clone, Copy)]
@@ -126,7 +130,7 @@ fn with_pidfd(thread: &Thread, context: &mut Context, wanted: &Wanted) -> Result
     }
     let plain = Wanted { flags: wanted.flags & !CLONE_PIDFD, ..*wanted };
     let child = dispatch(thread, context, &plain)?;
-    if child != 0 {
+    if child != 0 && child != ANEW {
         // A child of one that ignores SIGCHLD may have gone without a trace: then there is none.
         let fd = pidfd::open_for(host::uint_arg(child), 0).map_or(-1, host::int_arg);
         let _ = guest::write(wanted.pidfd, &fd);
@@ -168,6 +172,9 @@ fn fork(thread: &Thread, context: &mut Context, wanted: &Wanted) -> Result<u64, 
     process.children.forget();
     process.remote.begin_fork();
     let named = prepare(wanted, thread).inspect_err(|_| process.remote.end_fork())?;
+    if try_give_way(thread, context.mask, named) {
+        return Ok(ANEW);
+    }
     // The child's offsets are shared from here on.
     process.private.set_words(&[0; REMOTE_FD_WORDS]);
     process.acting().lock.acquire();
@@ -238,6 +245,21 @@ fn prepare(wanted: &Wanted, keeper: &Thread) -> Result<Named, Errno> {
     keeper.fork_word.set(word);
     let slot = host::uint_arg(word >> FORK_SLOT_SHIFT);
     Ok(Named { pid: host::uint_arg(word), slot, rings: answer != word })
+}
+
+/// Gives a fork up if a signal waits that kills or stops the parent: it may be the group's, from before the child was a member.
+/// Handlers wait, or a fast timer would let no fork end.
+fn try_give_way(parent: &Thread, mask: SigSet, named: Named) -> bool {
+    let process = parent.process();
+    let harmless = mask.union(process.handled()).union(process.discarded());
+    let gives_way = has_daemon() && host::pending().without(harmless).for_kernel() != SigSet::EMPTY;
+    if gives_way {
+        process.remote.end_fork();
+        // As after a clone that has failed.
+        let _ = ring(OP_FORK_DONE, [u64::from(named.pid), 0, 0, 0]);
+        process.children.forget();
+    }
+    gives_way
 }
 
 /// The parent's side after the host's clone.
@@ -333,6 +355,10 @@ fn sharing_child(parent: &Thread, context: &Context, wanted: &Wanted) -> Result<
             return Err(error);
         }
     };
+    if try_give_way(parent, context.mask, named) {
+        child.free();
+        return Ok(ANEW);
+    }
     child.tid.set(named.pid);
     child.clear_tid.set(wanted.cleared_tid());
     child.vfork_word.store(AWAITED, Ordering::Release);
