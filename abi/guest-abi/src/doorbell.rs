@@ -404,8 +404,8 @@ pub const DEAF_TO_TTOU: u64 = 2;
 pub const AS_ONE: u64 = 4;
 /// In [`RemoteCall::marks`]: the caller has just been told [`REMOTE_UNLOADED`], so that a fault is `EFAULT` now.
 pub const LOADED: u64 = 8;
-/// The answer of [`OP_REMOTE`] and [`OP_TERMINAL`] when a background process uses a terminal elsewhere: the caller rings
-/// [`OP_BACKGROUND`] and makes the call again. No errno that a program sees has this number.
+/// The answer of [`OP_REMOTE`] and [`OP_TERMINAL`] when a background process uses a terminal elsewhere: its group has been signalled as by
+/// [`OP_BACKGROUND`], and it makes the call again. No errno that a program sees has this number.
 pub const REMOTE_BACKGROUND: i64 = -512;
 /// Most bytes that one [`OP_REMOTE`] reads or writes, but for datagrams.
 pub const REMOTE_BYTES_MAX: u64 = 256 * 1024;

@@ -10,7 +10,7 @@
 //! that changed them is given.
 
 use crate::Processes;
-use crate::call::{Caller, DoorbellCall};
+use crate::call::{Caller, DoorbellCall, errno_of};
 use crate::node::{Node, Pending, State};
 use dunix_guest_abi::arena::{SLOT_BACKGROUND, SLOT_HAS_TERMINAL, SLOT_TOSTOP, SLOT_TRACED};
 use dunix_guest_abi::doorbell::{DEAF_TO_TTIN, DEAF_TO_TTOU, changes_terminal};
@@ -26,6 +26,8 @@ use tokio::sync::oneshot;
 pub(crate) const TIOCSCTTY: u32 = 0x540e;
 const TIOCSPGRP: u32 = 0x5410;
 const TIOCNOTTY: u32 = 0x5422;
+pub(crate) const SIGTTIN: u8 = 21;
+pub(crate) const SIGTTOU: u8 = 22;
 
 /// What the processes of a terminal's session go by.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -94,15 +96,6 @@ impl TerminalCall {
         // The caller's node may be gone.
         let _ = self.answer.send(result);
     }
-}
-
-/// What a home lets a caller from elsewhere do.
-pub(crate) enum Gate {
-    Open,
-    /// It must be stopped first.
-    Background,
-    /// `EIO`.
-    Closed,
 }
 
 impl Processes {
@@ -305,21 +298,28 @@ impl Node {
     }
 
     /// Checks a call of a process elsewhere on a terminal whose home is here (POSIX XBD 11.1.4).
-    pub(crate) fn gate(&self, pts: u32, request: &RemoteCallRequest) -> Gate {
-        let job = &request.job;
-        let state = self.look(|state| state.terminals.get(&job.terminal?).copied());
-        let Some(state) = state.filter(|state| state.pts == pts) else { return Gate::Open };
-        if state.foreground == job.group {
-            return Gate::Open;
-        }
-        match &request.call {
-            CallArguments::Read { .. } if job.deaf_to_ttin => Gate::Closed,
-            CallArguments::Read { .. } => Gate::Background,
-            _ if job.deaf_to_ttou => Gate::Open,
-            CallArguments::Write { .. } if state.tostop => Gate::Background,
-            CallArguments::Ioctl { request, .. } if changes_terminal(*request) => Gate::Background,
-            CallArguments::Terminal { request: TIOCSPGRP, .. } => Gate::Background,
-            _ => Gate::Open,
+    /// Returns whether it may be made. If not, the group has been signalled, in one step with the check: by the time that the caller
+    /// hears of it he may be in the foreground.
+    pub(crate) async fn gate(&self, pts: u32, request: &RemoteCallRequest) -> Result<bool, Errno> {
+        let signalled = self.with(|state, now| match state.stop_for(pts, request) {
+            None => Ok(None),
+            Some(SIGTTIN) if request.job.deaf_to_ttin => Err(Errno::IO),
+            Some(signal) => {
+                let (sender, answer) = oneshot::channel();
+                let token = state.expect_reply(Pending::Daemon(sender));
+                state.table.background_group(now, token, request.job.group, signal);
+                Ok(Some(answer))
+            }
+        })?;
+        let Some(answer) = signalled else { return Ok(true) };
+        self.heed_deadlines();
+        let sets_group = matches!(request.call, CallArguments::Terminal { .. });
+        match answer.await.map_err(|_| Errno::IO)?.map_err(errno_of) {
+            // The group's home may not have heard of it yet: the call comes again.
+            Ok(_) | Err(Errno::SRCH) => Ok(false),
+            // What Linux tells an orphaned group of this request.
+            Err(Errno::IO) if sets_group => Err(Errno::NOTTY),
+            Err(errno) => Err(errno),
         }
     }
 }
@@ -345,11 +345,21 @@ impl State {
         })
     }
 
-    /// Whether the daemon here cannot tell, or knows, that a process is in the background.
-    pub(crate) fn may_be_background(&self, pid: Pid) -> bool {
-        let terminal = self.table.terminal(pid);
-        terminal.is_some_and(|terminal| !self.terminals.contains_key(&terminal))
-            || self.is_background(pid)
+    /// The signal that a call of a process elsewhere on a terminal of this node earns its group.
+    fn stop_for(&self, pts: u32, request: &RemoteCallRequest) -> Option<u8> {
+        let job = &request.job;
+        let terminal = self.terminals.get(&job.terminal?)?;
+        if terminal.pts != pts || terminal.foreground == job.group {
+            return None;
+        }
+        let is_change = match &request.call {
+            CallArguments::Read { .. } => return Some(SIGTTIN),
+            CallArguments::Write { .. } => terminal.tostop,
+            CallArguments::Ioctl { request, .. } => changes_terminal(*request),
+            CallArguments::Terminal { request, .. } => *request == TIOCSPGRP,
+            _ => false,
+        };
+        (is_change && !job.deaf_to_ttou).then_some(SIGTTOU)
     }
 
     /// Whether a process is in the background of its controlling terminal.

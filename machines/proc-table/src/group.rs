@@ -199,18 +199,21 @@ impl ProcTable {
     /// A background process touches its terminal: signals its group with SIGTTIN or SIGTTOU.
     /// Answers `Done`, or `EIO` if the group is orphaned (POSIX XBD 11.1.4).
     pub fn background(&mut self, now: Duration, token: Token, pid: Pid, signal: u8) {
+        if let Some(pgid) = self.group(pid) {
+            return self.background_group(now, token, pgid, signal);
+        }
         self.begin(now);
-        match self.group(pid) {
-            None => self.reply_now(token, Err(Errno::ESRCH)),
-            Some(pgid) => {
-                let request = dunix_wire::processes::SignalRequest::of_fabric(signal);
-                if let Some(reply) = self.open_operation(Then::Tell(token)) {
-                    let reply = Some(reply);
-                    let message =
-                        ProcMessage::SignalGroup { pgid, request, unless_orphaned: true, reply };
-                    self.send_owner(pgid, message);
-                }
-            }
+        self.reply_now(token, Err(Errno::ESRCH));
+        self.finish();
+    }
+
+    /// As [`ProcTable::background`], for a member of this group at any node.
+    pub fn background_group(&mut self, now: Duration, token: Token, pgid: Pid, signal: u8) {
+        self.begin(now);
+        let request = dunix_wire::processes::SignalRequest::of_fabric(signal);
+        if let reply @ Some(_) = self.open_operation(Then::Tell(token)) {
+            let message = ProcMessage::SignalGroup { pgid, request, unless_orphaned: true, reply };
+            self.send_owner(pgid, message);
         }
         self.finish();
     }

@@ -2,13 +2,11 @@
 
 use crate::call::{Caller, DoorbellCall, errno_of};
 use crate::node::{Node, Pending};
+use crate::terminal::{SIGTTIN, SIGTTOU};
 use dunix_guest_abi::doorbell::SigInfo;
 use dunix_linux::{Errno, Result};
 use dunix_proc_table::{KillTarget, SIGNAL_MAX};
 use dunix_wire::processes::SignalInfo;
-
-const SIGTTIN: u8 = 21;
-const SIGTTOU: u8 = 22;
 
 impl Node {
     pub(crate) fn handle_kill(&self, call: DoorbellCall) {
@@ -34,7 +32,7 @@ impl Node {
         match asked {
             Err(errno) => call.refuse(errno),
             // The foreground has changed since the shim looked: the call just starts again.
-            Ok((pid, _)) if !self.look(|state| state.may_be_background(pid)) => call.answer(0),
+            Ok((pid, _)) if !self.look(|state| state.is_background(pid)) => call.answer(0),
             Ok((pid, signal)) => self.with(|state, now| {
                 let token = state.expect_reply(Pending::Call(call));
                 state.table.background(now, token, pid, signal);

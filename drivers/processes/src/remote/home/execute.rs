@@ -19,7 +19,7 @@ use crate::remote::image::timerfd;
 use crate::remote::naming::ports::SOCKET;
 use crate::remote::naming::unix;
 use crate::remote::relays::connections::is_left_to_socket;
-use crate::terminal::{Gate, Job, TIOCSCTTY, TerminalCall};
+use crate::terminal::{Job, TIOCSCTTY, TerminalCall};
 use dunix_guest_abi::doorbell::{
     IS_BOUND, OP_BIND, OP_CONNECT, OP_SEND, REMOTE_ANEW, REMOTE_BACKGROUND,
 };
@@ -222,14 +222,10 @@ impl Node {
                 return Ok(outcome);
             }
         }
-        if let RemoteKind::Terminal { pts } = what {
-            match self.gate(pts, &request) {
-                Gate::Open => {}
-                Gate::Background => {
-                    return Ok(CallOutcome { value: REMOTE_BACKGROUND, ..CallOutcome::default() });
-                }
-                Gate::Closed => return Err(Errno::IO),
-            }
+        if let RemoteKind::Terminal { pts } = what
+            && !self.gate(pts, &request).await?
+        {
+            return Ok(CallOutcome { value: REMOTE_BACKGROUND, ..CallOutcome::default() });
         }
         let _held = match what {
             RemoteKind::File => self.hold_for(&object.original, &request.call, cancelled).await?,

@@ -61,12 +61,17 @@ pub(crate) fn ioctl(thread: &Thread, context: &Context, args: [u64; 6]) -> Answe
                 Ok(group) => group,
                 Err(error) => return Answer::from(Err(error)),
             };
-            if let Some(answer) = stopped_change(thread, context, fd) {
-                return answer;
+            match stopped_change(thread, context, fd) {
+                // What Linux tells an orphaned group of this request.
+                Some(Answer::Return(result)) if result == Errno::EIO.as_result() => {
+                    return Answer::from(Err(Errno::ENOTTY));
+                }
+                Some(answer) => return answer,
+                None => {}
             }
             let deaf = deafness(thread, context.mask);
             match ring_raw(OP_TERMINAL, [host::fd_arg(fd), request, u64::from(group), deaf]) {
-                REMOTE_BACKGROUND => stop(thread, SIGTTOU),
+                REMOTE_BACKGROUND => Answer::Return(stop_result(thread, SIGTTOU)),
                 result => Answer::Return(result),
             }
         }
@@ -316,7 +321,7 @@ pub(crate) fn deafness(thread: &Thread, mask: SigSet) -> u64 {
     bit(SIGTTIN, DEAF_TO_TTIN) | bit(SIGTTOU, DEAF_TO_TTOU)
 }
 
-/// Stops for a call that the home of a terminal elsewhere refused to a background process.
+/// The result of a call for which the home of a terminal elsewhere has signalled a group in the background.
 pub(crate) fn stop_for(thread: &Thread, number: u64) -> i64 {
     let reads = matches!(number, nr::READ | nr::READV | nr::PREADV2);
     stop_result(thread, if reads { SIGTTIN } else { SIGTTOU })
@@ -324,13 +329,13 @@ pub(crate) fn stop_for(thread: &Thread, number: u64) -> i64 {
 
 /// Lets the daemon signal the group. The call begins anew once the signal has had its effect.
 fn stop(thread: &Thread, signal: u32) -> Answer {
-    Answer::Return(stop_result(thread, signal))
+    Answer::Return(match ring(OP_BACKGROUND, [u64::from(signal), 0, 0, 0]) {
+        Ok(_) => stop_result(thread, signal),
+        Err(error) => error.as_result(),
+    })
 }
 
 fn stop_result(thread: &Thread, signal: u32) -> i64 {
-    if let Err(error) = ring(OP_BACKGROUND, [u64::from(signal), 0, 0, 0]) {
-        return error.as_result();
-    }
     let action = thread.process().action(signal);
     let is_cut_short = action.handler > host::SIG_IGN && action.flags & SA_RESTART == 0;
     if is_cut_short { deliver::INTERRUPTED } else { NOT_BEGUN }
