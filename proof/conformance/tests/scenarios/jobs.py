@@ -1,5 +1,5 @@
 """Whose a terminal is, and who may use it (tty_ioctl(4), termios(3))."""
-import ctypes, fcntl, os, signal, socket, sys, termios
+import ctypes, fcntl, os, select, signal, socket, sys, termios
 from nodes import attempt, become, move, until_asleep
 
 LIBC = ctypes.CDLL(None, use_errno=True)
@@ -83,6 +83,51 @@ def replaced():
             say(status := os.waitpid(job, os.WUNTRACED)[1] >> 8)
             if status: os.kill(job, 9), os.waitpid(job, 0)
         signal.signal(signal.SIGHUP, signal.SIG_IGN)
+    in_session(shell)
+
+def plain_signals():
+    signal.pthread_sigmask(signal.SIG_SETMASK, [])
+    for number in signal.SIGTERM, signal.SIGTTIN, signal.SIGTTOU: signal.signal(number, signal.SIG_DFL)
+    signal.signal(signal.SIGHUP, signal.SIG_IGN)
+
+def forking():
+    """No child escapes the signal that kills its group while it is being made."""
+    plain_signals()
+    for _ in range(30):
+        heard, saying = os.pipe()
+        if (job := os.fork()) == 0:
+            os.setpgid(0, 0), os.write(saying, b'.'), LIBC.fork() and LIBC.fork() and LIBC.fork(), signal.pause()
+        os.close(saying), os.read(heard, 1), os.killpg(job, signal.SIGTERM), os.waitpid(job, 0)
+        if not select.select([heard], [], [], 10)[0]: return os.killpg(job, 9), say('one lives')
+        os.close(heard)
+    say('all have ended')
+
+def resumed():
+    """`fg` of a job whose members have stopped one another on their way to the terminal: it is not stopped again."""
+    def shell():
+        (master, tty), (heard, saying), (hears, tells), job = os.openpty(), os.pipe(), os.pipe(), []
+        take(tty), plain_signals(), signal.signal(signal.SIGTTOU, signal.SIG_IGN)
+        for moves in 0, 1, 1:
+            if (member := os.fork()) == 0:
+                if moves: move(os.getpid())
+                while True: os.write(saying, b'.'), os.read(hears, 1), os.read(tty, 9)
+            os.read(heard, 1), job.append(member), os.setpgid(member, job[0])
+        def goes_on():
+            os.tcsetpgrp(tty, os.getpid()), os.write(tells, b'...'), [os.waitpid(it, os.WUNTRACED) for it in job]
+            os.tcsetpgrp(tty, job[0]), os.killpg(job[0], signal.SIGCONT), os.write(master, b'\n\n\n')
+            return all(select.select([heard], [], [], 10)[0] and os.read(heard, 1) for _ in job)
+        say(all(goes_on() for _ in range(40))), os.killpg(job[0], 9), [os.waitpid(it, 0) for it in job]
+    in_session(shell)
+
+def orphaned():
+    """An orphaned group in the background is refused, at the terminal's node and from afar."""
+    def shell():
+        master, tty = os.openpty()
+        take(tty), plain_signals()
+        if (job := os.fork()) == 0: signal.pause()
+        os.setpgid(job, job), os.tcsetpgrp(tty, job)
+        def touch(): say(attempt(os.tcsetpgrp, tty, os.getpid()), attempt(os.read, tty, 1))
+        touch(), move(os.getpid()), touch(), os.kill(job, 9), os.waitpid(job, 0)
     in_session(shell)
 
 def termio():
