@@ -34,6 +34,7 @@ mod mount;
 mod objects;
 mod once;
 mod opens;
+mod outbox;
 mod own;
 mod prefetch;
 mod reporter;

@@ -18,6 +18,7 @@ use crate::{
     held::{Held, Noted},
     lock,
     mount::Mount,
+    outbox::spots,
     watches::SWEEP_AFTER,
 };
 use dunix_fuse::Instead;
@@ -53,6 +54,8 @@ const NEWS_MAX: usize = 16384;
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 /// How often threads that did not start are tried again at most; news are dropped meanwhile.
 const START_EVERY: Duration = Duration::from_secs(1);
+/// So often news follow a folder that is renamed again and again; then they are dropped.
+const PATHS_MAX: usize = 8;
 
 /// Makes the calling thread see names as guests do, and use no descriptors of others; returns where the volume lies, and its `st_dev`.
 pub(crate) type Viewpoint = Arc<dyn Fn() -> io::Result<(PathBuf, u64)> + Send + Sync>;
@@ -244,11 +247,12 @@ impl Reporter {
             (FileRequest::Lookup { parent, name }, what) if is(at, parent, name) => match what {
                 Happening::Made(_) => absent(),
                 Happening::Removed(attr) => entry(*attr),
-                Happening::Moved(to, _) => Instead::Ask(real(to)),
+                Happening::Moved(to, kind, _) => Instead::Found(*kind, real(to)),
+                Happening::Left(kind) => Instead::StandIn(*kind),
                 Happening::Written | Happening::Closed => Instead::StandInIfGone,
                 Happening::Described => return None,
             },
-            (FileRequest::Lookup { parent, name }, Happening::Moved(to, replaced))
+            (FileRequest::Lookup { parent, name }, Happening::Moved(to, _, replaced))
                 if is(to, parent, name) =>
             {
                 replaced.map_or_else(absent, entry)
@@ -257,7 +261,7 @@ impl Reporter {
                 Instead::StandIn(Kind::of_mode(*mode).unwrap_or(Kind::File))
             }
             (FileRequest::Symlink { .. }, _) => Instead::StandIn(Kind::Symlink),
-            (FileRequest::Mkdir { .. }, _) => Instead::Directory(real(at)),
+            (FileRequest::Mkdir { .. }, _) => Instead::Found(Kind::Directory, real(at)),
             (
                 FileRequest::Unlink { .. } | FileRequest::Rmdir { .. } | FileRequest::Rename { .. },
                 _,
@@ -314,23 +318,51 @@ fn report_all(
         // What is repeated is reported once, as the kernel does.
         next = queue.try_iter().find(|other| !matches!(other, Queued::News(same) if *same == news));
         let _turn = mount.reporter.turn();
-        mount.expire(news.at.dir, std::slice::from_ref(&news.at.name.0));
-        if let Happening::Moved(to, _) = &news.what {
-            mount.expire(to.dir, std::slice::from_ref(&to.name.0));
-        }
         mount.reporter.thread.store(number, Ordering::Relaxed);
-        *mount.reporter.now() = Some(news.clone());
-        let reported = give
-            .send(news)
-            .map_or_else(|_| ended(), |()| answers.recv().unwrap_or_else(|_| ended()));
-        *mount.reporter.now() = None;
-        mount.held().dating = None;
-        if let Err(error) = reported {
-            // It may have been undone meanwhile.
-            tracing::debug!(%error, "no watcher hears of something");
-        }
+        let attempt = |news: &News| {
+            for spot in spots(news) {
+                mount.expire(spot.dir, std::slice::from_ref(&spot.name.0));
+            }
+            *mount.reporter.now() = Some(news.clone());
+            let reported = give
+                .send(news.clone())
+                .map_or_else(|_| ended(), |()| answers.recv().unwrap_or_else(|_| ended()));
+            *mount.reporter.now() = None;
+            mount.held().dating = None;
+            if let Err(error) = &reported {
+                tracing::debug!(%error, "something cannot be repeated for its watchers");
+            }
+            reported.is_ok()
+        };
+        report(news, &attempt, &|dir| mount.present_path(dir));
     }
     Ok(())
+}
+
+/// Has news repeated where their folders are by now. A rename that cannot be, as from a folder that is gone, is a name less and a name more.
+fn report(mut news: News, attempt: &dyn Fn(&News) -> bool, path: &dyn Fn(Ino) -> Option<Vec<u8>>) {
+    let follow = |spot: &mut Spot| {
+        let Some(now) = path(spot.dir) else { return false };
+        let is_new = now != spot.folder;
+        spot.folder = now;
+        is_new
+    };
+    for _ in 0..PATHS_MAX {
+        if attempt(&news) {
+            return;
+        }
+        let mut is_elsewhere = follow(&mut news.at);
+        if let Happening::Moved(to, ..) = &mut news.what {
+            is_elsewhere |= follow(to);
+        }
+        if !is_elsewhere {
+            break;
+        }
+    }
+    if let News { at, what: Happening::Moved(to, kind, _) } = news {
+        report(News { at, what: Happening::Left(kind) }, attempt, path);
+        report(News { at: to, what: Happening::Made(kind) }, attempt, path);
+    }
 }
 
 /// Does again what is given, and answers with this thread's number, once before all. Uses no descriptor that it has not opened.
@@ -354,12 +386,12 @@ fn repeat(volume: (&Path, u64), News { at, what }: &News) -> rustix::io::Result<
     let name = OsStr::from_bytes(&at.name.0);
     match what {
         Happening::Made(kind) => make(&folder, name, *kind),
-        Happening::Removed(attr) => {
-            let is_folder = attr.kind == Kind::Directory;
+        Happening::Removed(Attr { kind, .. }) | Happening::Left(kind) => {
+            let is_folder = *kind == Kind::Directory;
             let flags = if is_folder { AtFlags::REMOVEDIR } else { AtFlags::empty() };
             rustix::fs::unlinkat(&folder, name, flags)
         }
-        Happening::Moved(to, _) => {
+        Happening::Moved(to, ..) => {
             let there = open_folder(volume, to)?;
             rustix::fs::renameat(&folder, name, &there, OsStr::from_bytes(&to.name.0))
         }
@@ -434,6 +466,26 @@ mod tests {
             assert_eq!(open(found.st_dev), Ok(()));
             assert_eq!(open(found.st_dev + 1), Err(rustix::io::Errno::STALE));
         }
+    }
+
+    #[test]
+    fn a_rename_from_a_removed_folder_to_a_renamed_one_is_heard_of() {
+        let spot = |dir: u64, folder: &str| Spot {
+            dir: Ino(dir),
+            folder: folder.into(),
+            name: Name(b"x".to_vec()),
+        };
+        let heard = std::cell::RefCell::new(Vec::new());
+        let attempt = |news: &News| {
+            let is_there = spots(news).all(|spot| spot.folder == b"new");
+            heard.borrow_mut().extend(is_there.then(|| news.clone()));
+            is_there
+        };
+        let what = Happening::Moved(spot(8, "old"), Kind::File, None);
+        report(News { at: spot(7, "gone"), what }, &attempt, &|dir| {
+            (dir == Ino(8)).then(|| b"new".to_vec())
+        });
+        assert_eq!(heard.take(), [News { at: spot(8, "new"), what: Happening::Made(Kind::File) }]);
     }
 
     #[test]

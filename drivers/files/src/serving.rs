@@ -135,6 +135,7 @@ impl Files {
         });
         match outcome {
             Ok(mut outcome) => {
+                let news = self.note_done(draft, from, &request, &outcome.answer);
                 faults::reach(&request, "asked");
                 outcome.at_once |= authority.is_recovering.load(Ordering::SeqCst);
                 let ends = outgrown_ends(authority, from, &request, &outcome.answer);
@@ -145,9 +146,8 @@ impl Files {
                     self.cede_new_file(from, &request, &mut outcome);
                 }
                 outcome.answer.drop_pages = fleeting.or(outcome.answer.drop_pages);
-                let files = self.clone();
                 self.open_and_conclude(closed, ends, outcome, move |answer, payload| {
-                    files.publish(draft, &answer);
+                    drop(news);
                     done(answer, payload);
                 });
             }
@@ -227,7 +227,7 @@ impl Files {
                     let draft = self.draft(authority.store.as_ref(), from, request);
                     let outcome = authority.redo(from, once, &done);
                     faults::reach(request, "told");
-                    self.publish(draft, &outcome.answer);
+                    drop(self.note_done(draft, from, request, &outcome.answer));
                     told.recalls.extend(outcome.recalls);
                     payloads.advance(bytes as usize);
                 }

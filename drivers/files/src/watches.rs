@@ -11,6 +11,7 @@ use crate::{
     Files,
     authority::{Again, Effort, Serve},
     lock,
+    outbox::Outbox,
 };
 use dunix_guest_abi::tree;
 use dunix_ids::{Ino, NodeId};
@@ -41,6 +42,10 @@ pub(crate) struct Watches {
     /// Whether there are any.
     is_used: AtomicBool,
     table: Mutex<Table>,
+    /// Held while a watched name is changed, so that the table and the news have the order of the changes. Locked before the others.
+    naming: Mutex<()>,
+    /// Locked before `table` where both are.
+    outbox: Mutex<Outbox>,
 }
 
 #[derive(Default)]
@@ -53,10 +58,30 @@ struct Table {
 }
 
 /// What is about to happen, and who is to hear of it.
-pub(crate) struct Draft {
+struct Draft {
     hearers: BTreeSet<NodeId>,
     at: (Ino, Name),
     what: Coming,
+}
+
+/// The one change of a watched name that is under way.
+pub(crate) struct Naming<'a> {
+    draft: Draft,
+    turn: MutexGuard<'a, ()>,
+}
+
+/// News that are sent when this is dropped, but after earlier ones of their names.
+pub(crate) struct Unsent {
+    files: Files,
+    number: u64,
+}
+
+impl Drop for Unsent {
+    fn drop(&mut self) {
+        let files = &self.files;
+        lock(&files.0.watches.outbox)
+            .release(self.number, |node, news| files.send_news(node, news));
+    }
 }
 
 enum Coming {
@@ -257,14 +282,18 @@ impl Files {
         }
     }
 
-    /// What nodes are to hear of a request, if it succeeds: with what nobody knows afterwards.
+    /// What nodes are to hear of a change of names, if it succeeds: with what nobody knows afterwards. May block.
     pub(crate) fn draft(
         &self,
         authority: &dyn Serve,
         from: NodeId,
         request: &FileRequest,
-    ) -> Option<Draft> {
+    ) -> Option<Naming<'_>> {
         let mut draft = self.0.watches.draft(from, request)?;
+        if matches!(draft.what, Coming::Changed(_)) {
+            return None;
+        }
+        let turn = lock(&self.0.watches.naming);
         let look = |(parent, name): &(Ino, Name)| authority.look_up(from, *parent, name);
         match &mut draft.what {
             Coming::Removed(attr) => *attr = look(&draft.at),
@@ -273,15 +302,22 @@ impl Files {
             }
             Coming::Made | Coming::Changed(_) => {}
         }
-        Some(draft)
+        Some(Naming { draft, turn })
     }
 
-    /// Tells what has happened, if it has.
-    pub(crate) fn publish(&self, draft: Option<Draft>, answer: &FileAnswer) {
-        let (Some(Draft { hearers, at, what }), Ok(reply)) = (draft, &answer.result) else {
-            return;
-        };
-        let what = match what {
+    /// Notes what has happened, if it has.
+    pub(crate) fn note_done(
+        &self,
+        naming: Option<Naming<'_>>,
+        from: NodeId,
+        request: &FileRequest,
+        answer: &FileAnswer,
+    ) -> Option<Unsent> {
+        let reply = answer.result.as_ref().ok()?;
+        let (before, _turn) = naming.map(|Naming { draft, turn }| (draft.what, turn)).unzip();
+        // Meanwhile somebody may have begun to watch, and a file that was written may have got another name.
+        let Draft { hearers, at, what } = self.0.watches.draft(from, request)?;
+        let what = match before.unwrap_or(what) {
             Coming::Made => match reply {
                 FileReply::Entry(attr, _)
                 | FileReply::Created { attr, .. }
@@ -289,26 +325,26 @@ impl Files {
                     self.0.watches.lock().found(attr.ino, &at);
                     Happening::Made(attr.kind)
                 }
-                _ => return,
+                _ => return None,
             },
-            Coming::Removed(None) => return,
+            Coming::Removed(None) => return None,
             Coming::Removed(Some(attr)) => {
                 self.0.watches.lock().lost(attr.ino, &at);
                 Happening::Removed(attr)
             }
             Coming::Moved { to, file, replaced } => {
-                let (Some(spot), Some(file)) = (self.spot(&to), file) else { return };
+                let (spot, file) = (self.spot(&to)?, file?);
                 let table = &mut *self.0.watches.lock();
                 if let Some(replaced) = &replaced {
                     table.lost(replaced.ino, &to);
                 }
                 table.lost(file.ino, &at);
                 table.found(file.ino, &to);
-                Happening::Moved(spot, replaced)
+                Happening::Moved(spot, file.kind, replaced)
             }
             Coming::Changed(what) => what,
         };
-        self.send_news(&hearers, &at, what);
+        self.line_up(hearers, &at, what)
     }
 
     /// A node has closed a file that it had open for writing.
@@ -322,23 +358,30 @@ impl Files {
             let Some(at) = table.files.get(&ino).cloned() else { return };
             (table.hearers(from, at.0), at)
         };
-        self.send_news(&hearers, &at, Happening::Closed);
+        drop(self.line_up(hearers, &at, Happening::Closed));
     }
 
-    fn send_news(&self, hearers: &BTreeSet<NodeId>, at: &(Ino, Name), what: Happening) {
+    fn line_up(
+        &self,
+        hearers: BTreeSet<NodeId>,
+        at: &(Ino, Name),
+        what: Happening,
+    ) -> Option<Unsent> {
         if hearers.is_empty() {
-            return;
+            return None;
         }
-        let Some(at) = self.spot(at) else { return };
-        let news = News { at, what };
-        for &node in hearers {
-            if node == self.0.me {
-                self.hear(news.clone());
-            } else if let Err(error) =
-                self.0.link.send(node, pack(&FileNotice::News(news.clone()), &[]))
-            {
-                tracing::debug!(%node, %error, "news are lost with the link");
-            }
+        let news = News { at: self.spot(at)?, what };
+        let number = lock(&self.0.watches.outbox).add(hearers, news);
+        Some(Unsent { files: self.clone(), number })
+    }
+
+    fn send_news(&self, node: NodeId, news: &News) {
+        if node == self.0.me {
+            self.hear(news.clone());
+        } else if let Err(error) =
+            self.0.link.send(node, pack(&FileNotice::News(news.clone()), &[]))
+        {
+            tracing::debug!(%node, %error, "news are lost with the link");
         }
     }
 

@@ -57,8 +57,8 @@ pub enum Instead {
     StandIn(Kind),
     /// As anybody who looks a name up; with such a regular file if there is none.
     StandInIfGone,
-    /// With the directory that this lookup finds, in which somebody may be already; else with a stand-in.
-    Directory(FileRequest),
+    /// With what this lookup finds, if it is of this kind; else with a stand-in. Somebody may be in a new directory already.
+    Found(Kind, FileRequest),
 }
 
 /// Answers the requests of one mount. No method may block for long: each has one of few threads. None may start a thread if that [`is_escort`].

@@ -108,7 +108,7 @@ impl Reply {
     pub(crate) fn send_stand_in(self, kind: Kind) {
         crate::readers::HAS_ANSWERED.set(true);
         let (uid, gid, life) = (self.id_first, self.id_first, Duration::ZERO);
-        let (ino, kind) = (fuser::INodeNo(STAND_IN.0 - kind as u64), convert::kind(kind));
+        let (ino, kind) = (stand_in(kind), convert::kind(kind));
         let attr = fuser::FileAttr { ino, kind, nlink: 1, uid, gid, ..convert::no_attr() };
         match self.form {
             Form::Entry(reply) => reply.entry_with_ttls(&life, &life, &attr, GENERATION),
@@ -131,7 +131,7 @@ impl Reply {
             (Ok(FileReply::Absent { .. }) | Err(Errno::ENOENT), Some(kind)) => {
                 self.send_stand_in(kind);
             }
-            (Ok(FileReply::Entry(attr, _)), Some(kind @ Kind::Directory)) if attr.kind != kind => {
+            (Ok(FileReply::Entry(attr, _)), Some(kind)) if attr.kind != kind => {
                 self.send_stand_in(kind);
             }
             (Ok(answer), _) => self.succeed(answer, payload),
@@ -246,6 +246,11 @@ impl Reply {
             Form::Acl(reply, _) | Form::Xattr(reply, _) => reply.error(errno),
         }
     }
+}
+
+/// The kernel's number of a stand-in of this kind.
+pub(crate) fn stand_in(kind: Kind) -> fuser::INodeNo {
+    fuser::INodeNo(STAND_IN.0 - kind as u64)
 }
 
 /// Times to live of attributes and of the name. The kernel keeps no attributes of a FIFO, so that it asks

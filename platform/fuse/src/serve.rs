@@ -9,7 +9,7 @@ use crate::{
     porch,
     readers::Readers,
     removed::{Removed, is_removed},
-    reply::{Ends, Form, Listing, Reply, STAND_IN},
+    reply::{Ends, Form, Listing, Reply, STAND_IN, stand_in},
     requester,
     session::{Features, Root, ask_kernel},
 };
@@ -103,8 +103,8 @@ impl Server {
                 reply.former = Some(Box::new(attr));
                 FileRequest::Getattr { ino: attr.ino }
             }
-            Some(Instead::Directory(lookup)) => {
-                reply.stand_in = Some(Kind::Directory);
+            Some(Instead::Found(kind, lookup)) => {
+                reply.stand_in = Some(kind);
                 lookup
             }
             Some(Instead::StandIn(kind)) => return reply.send_stand_in(kind),
@@ -209,8 +209,10 @@ impl Filesystem for Server {
         if self.is_porch(ino) {
             return porch::describe(reply);
         }
-        if ino == STAND_IN {
-            return self.reply(request, Form::Attr(reply)).send_stand_in(Kind::File);
+        if let Some(kind) =
+            [Kind::File, Kind::Directory].into_iter().find(|it| stand_in(*it) == ino)
+        {
+            return self.reply(request, Form::Attr(reply)).send_stand_in(kind);
         }
         let _answering = self.readers.answering(Asker::Waiting(request.pid()));
         self.requests.count("getattr");

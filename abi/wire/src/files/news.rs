@@ -23,8 +23,10 @@ pub enum Happening {
     Made(Kind),
     /// The name is gone from what was this (`IN_DELETE`).
     Removed(Attr),
-    /// The name is there now, where this was before (`IN_MOVED_FROM`, `IN_MOVED_TO`).
-    Moved(Spot, Option<Attr>),
+    /// What is of this kind is there now, where this was before (`IN_MOVED_FROM`, `IN_MOVED_TO`).
+    Moved(Spot, Kind, Option<Attr>),
+    /// The name is gone from something of this kind, which has got another (`IN_DELETE`).
+    Left(Kind),
     /// Data have changed (`IN_MODIFY`).
     Written,
     /// Who wrote has closed the file (`IN_CLOSE_WRITE`).

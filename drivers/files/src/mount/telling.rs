@@ -14,8 +14,9 @@ use crate::{
     once::is_made_once,
 };
 use bytes::Bytes;
+use dunix_guest_abi::tree;
 use dunix_ids::Ino;
-use dunix_wire::files::{Errno, FileAnswer, FileCall, FileNotice, FileRequest, Offer};
+use dunix_wire::files::{Errno, FileAnswer, FileCall, FileNotice, FileRequest, Name, Offer};
 use std::{sync::Arc, time::Duration};
 
 /// How long the authority may not know of a change for which nobody asks.
@@ -25,6 +26,8 @@ const TELL_WITHIN: Duration = Duration::from_millis(5);
 const STREAM_FOR: Duration = Duration::from_millis(35);
 /// A directory that was handed over and not changed for so long is given back: others would wait for it if this node were to vanish.
 const IDLE_FOR: Duration = Duration::from_secs(1);
+/// How long the path of a directory is waited for; then it counts as gone.
+const PATH_WITHIN: Duration = Duration::from_secs(5);
 
 /// An answer with its payload, or why there is none.
 pub(super) type Heard = Result<(FileAnswer, Bytes), Errno>;
@@ -136,6 +139,22 @@ impl Mount {
                 mount.reporter.forget_if_gone(ino, &answer.result);
             }
         });
+    }
+
+    /// The present path of a directory from the volume's root; `None`: it is gone. Blocks.
+    pub(crate) fn present_path(self: &Arc<Self>, dir: Ino) -> Option<Vec<u8>> {
+        if let Some(authority) = &self.files.0.authority {
+            return authority.store.path(dir);
+        }
+        let (mount, (say, said)) = (Arc::clone(self), std::sync::mpsc::sync_channel::<Heard>(1));
+        self.files.0.runtime.spawn(async move {
+            let ask =
+                FileRequest::Getxattr { ino: dir, name: Name(tree::PATH.to_bytes().to_vec()) };
+            let heard = mount.ask_there(&ask, &[]).await;
+            let _ = say.send(heard);
+        });
+        let (answer, path) = said.recv_timeout(PATH_WITHIN).ok()?.ok()?;
+        answer.result.is_ok().then(|| path.to_vec())
     }
 
     /// Sees to what nobody waits for.

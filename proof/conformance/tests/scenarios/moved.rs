@@ -463,6 +463,9 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("reports_to_watchers_undo_no_growth", |lab| {
         resized(lab, "reported", include_str!("reported.py"))
     }),
+    Scenario::new("watchers_that_are_outrun_miss_no_name", |lab| {
+        same_here(lab, include_str!("outrun.py"), "")
+    }),
     Scenario::new("kept_mappings_follow_a_model", |lab| {
         resized(lab, "modelled", include_str!("modelled.py"))
     }),
