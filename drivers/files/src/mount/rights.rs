@@ -142,7 +142,7 @@ impl Mount {
         }
     }
 
-    async fn ask_path(&self, dir: Ino) -> Option<Vec<u8>> {
+    pub(super) async fn ask_path(&self, dir: Ino) -> Option<Vec<u8>> {
         let name = Name(tree::PATH.to_bytes().to_vec());
         let question = FileCall::Ask(FileRequest::Getxattr { ino: dir, name });
         let (heard, _) = self.files.ask_authority_node(&question, &[], TAUGHT_WITHIN).await.ok()?;

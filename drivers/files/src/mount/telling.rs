@@ -14,9 +14,8 @@ use crate::{
     once::is_made_once,
 };
 use bytes::Bytes;
-use dunix_guest_abi::tree;
 use dunix_ids::Ino;
-use dunix_wire::files::{Errno, FileAnswer, FileCall, FileNotice, FileRequest, Name, Offer};
+use dunix_wire::files::{Errno, FileAnswer, FileCall, FileNotice, FileRequest, Offer};
 use std::{sync::Arc, time::Duration};
 
 /// How long the authority may not know of a change for which nobody asks.
@@ -146,15 +145,13 @@ impl Mount {
         if let Some(authority) = &self.files.0.authority {
             return authority.store.path(dir);
         }
-        let (mount, (say, said)) = (Arc::clone(self), std::sync::mpsc::sync_channel::<Heard>(1));
+        let (mount, (say, said)) =
+            (Arc::clone(self), std::sync::mpsc::sync_channel::<Option<Vec<u8>>>(1));
         self.files.0.runtime.spawn(async move {
-            let ask =
-                FileRequest::Getxattr { ino: dir, name: Name(tree::PATH.to_bytes().to_vec()) };
-            let heard = mount.ask_there(&ask, &[]).await;
-            let _ = say.send(heard);
+            let path = mount.ask_path(dir).await;
+            let _ = say.send(path);
         });
-        let (answer, path) = said.recv_timeout(PATH_WITHIN).ok()?.ok()?;
-        answer.result.is_ok().then(|| path.to_vec())
+        said.recv_timeout(PATH_WITHIN).ok()?
     }
 
     /// Sees to what nobody waits for.
