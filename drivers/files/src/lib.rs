@@ -47,6 +47,7 @@ mod straight;
 mod succession;
 mod tasks;
 mod ticks;
+mod turns;
 mod volumes;
 mod watches;
 

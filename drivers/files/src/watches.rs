@@ -12,6 +12,7 @@ use crate::{
     authority::{Again, Effort, Serve},
     lock,
     outbox::Outbox,
+    turns::{Turn, Turns},
 };
 use dunix_guest_abi::tree;
 use dunix_ids::{Ino, NodeId};
@@ -25,6 +26,7 @@ use std::{
         Mutex, MutexGuard,
         atomic::{AtomicBool, Ordering},
     },
+    time::Duration,
 };
 
 /// So many directories are watched; of others nobody hears.
@@ -35,6 +37,8 @@ pub(crate) const SWEEP_AFTER: usize = 1024;
 const FILES_MAX: usize = 1 << 20;
 /// What is asked for at a time of a directory's entries.
 const LISTING_BYTES: u32 = 32 << 10;
+/// So long a change waits for another of the same name; then their news may come in any order.
+const TURN_WITHIN: Duration = Duration::from_secs(2);
 
 /// The watched directories of a volume.
 #[derive(Default)]
@@ -42,8 +46,8 @@ pub(crate) struct Watches {
     /// Whether there are any.
     is_used: AtomicBool,
     table: Mutex<Table>,
-    /// Held while a watched name is changed, so that the table and the news have the order of the changes. Locked before the others.
-    naming: Mutex<()>,
+    /// Taken while a watched name is changed, so that the table and the news have the order of its changes.
+    turns: Turns,
     /// Locked before `table` where both are.
     outbox: Mutex<Outbox>,
 }
@@ -64,10 +68,10 @@ struct Draft {
     what: Coming,
 }
 
-/// The one change of a watched name that is under way.
+/// A change of a watched name that is under way.
 pub(crate) struct Naming<'a> {
     draft: Draft,
-    turn: MutexGuard<'a, ()>,
+    turn: Option<Turn<'a>>,
 }
 
 /// News that are sent when this is dropped, but after earlier ones of their names.
@@ -290,10 +294,12 @@ impl Files {
         request: &FileRequest,
     ) -> Option<Naming<'_>> {
         let mut draft = self.0.watches.draft(from, request)?;
-        if matches!(draft.what, Coming::Changed(_)) {
-            return None;
-        }
-        let turn = lock(&self.0.watches.naming);
+        let names = match &draft.what {
+            Coming::Changed(_) => return None,
+            Coming::Moved { to, .. } => vec![draft.at.clone(), to.clone()],
+            Coming::Made | Coming::Removed(_) => vec![draft.at.clone()],
+        };
+        let turn = self.0.watches.turns.take(names, TURN_WITHIN);
         let look = |(parent, name): &(Ino, Name)| authority.look_up(from, *parent, name);
         match &mut draft.what {
             Coming::Removed(attr) => *attr = look(&draft.at),
@@ -333,7 +339,7 @@ impl Files {
                 Happening::Removed(attr)
             }
             Coming::Moved { to, file, replaced } => {
-                let (spot, file) = (self.spot(&to)?, file?);
+                let (spot, file) = (self.spot(&to), file?);
                 let table = &mut *self.0.watches.lock();
                 if let Some(replaced) = &replaced {
                     table.lost(replaced.ino, &to);
@@ -370,7 +376,7 @@ impl Files {
         if hearers.is_empty() {
             return None;
         }
-        let news = News { at: self.spot(at)?, what };
+        let news = News { at: self.spot(at), what };
         let number = lock(&self.0.watches.outbox).add(hearers, news);
         Some(Unsent { files: self.clone(), number })
     }
@@ -385,9 +391,9 @@ impl Files {
         }
     }
 
-    /// How a node comes to a name; `None`: its directory is gone.
-    fn spot(&self, (dir, name): &(Ino, Name)) -> Option<Spot> {
-        let folder = self.0.authority.as_ref()?.store.path(*dir)?;
-        Some(Spot { dir: *dir, folder, name: name.clone() })
+    /// How a node comes to a name. To a directory that is gone it finds no way, and reports the other half of a rename.
+    fn spot(&self, (dir, name): &(Ino, Name)) -> Spot {
+        let folder = self.0.authority.as_ref().and_then(|authority| authority.store.path(*dir));
+        Spot { dir: *dir, folder: folder.unwrap_or_default(), name: name.clone() }
     }
 }
