@@ -22,6 +22,7 @@ use crate::moving::parked::hall::Hall;
 use crate::moving::parked::script::{Particulars, Script, host};
 use crate::moving::parked::syscalls::{CLOSE, MMAP};
 use crate::moving::process::freeze::{Frozen, unread};
+use crate::moving::process::image::goes_on;
 use crate::node::Node;
 use crate::remote::Holders;
 use crate::shared::{Replica, Shown, Users};
@@ -125,8 +126,7 @@ impl Node {
             });
             if let Err(refusal) = served {
                 // It has some of the old memory and some of the new.
-                tracing::error!(pid = %one.pid(), %refusal, "a process is killed: it lost its shared memory");
-                crate::launch::kill(one.host_pid());
+                kill_unserved(one.pid(), one.host_pid(), &refusal);
             }
         }
         for one in &frozen {
@@ -340,9 +340,8 @@ impl Node {
                 }
                 Err(Refusal::Ended) => {}
                 Err(refusal) => {
-                    tracing::error!(%pid, %refusal, "a child is killed: it would not see the memory that it shares");
                     if let Some(host_pid) = node.look(|state| state.host_pid(pid)) {
-                        crate::launch::kill(host_pid);
+                        kill_unserved(pid, host_pid, &refusal);
                     }
                 }
             }
@@ -401,6 +400,14 @@ pub(crate) async fn userfault_of(
     script.must("closing a userfaultfd", CLOSE, [made.cast_unsigned().into(), 0, 0, 0, 0, 0]);
     node.run_script(hall, owner, &script, &Particulars::default()).await?;
     taken.map_err(|errno| host(errno, "watching its memory"))
+}
+
+/// Kills a process whose faults cannot be served. It is no error if that is because it is ending, whatever the refusal says.
+fn kill_unserved(pid: Pid, host_pid: u32, refusal: &Refusal) {
+    if goes_on(host_pid) {
+        tracing::error!(%pid, %refusal, "a process is killed: it would not see the memory that it shares");
+    }
+    crate::launch::kill(host_pid);
 }
 
 /// Numbers of descriptors that a process that stands still does not use.
