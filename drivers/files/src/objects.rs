@@ -143,7 +143,7 @@ impl Objects {
             let synced = match self.open(ino) {
                 Ok(Some(object)) => object.sync_data().map_err(|error| io_errno(&error)),
                 Ok(None) => Ok(()),
-                // That needs no descriptor.
+                // syncfs(2) needs no further descriptor.
                 Err(_) => *all,
             };
             if let Err(errno) = synced {

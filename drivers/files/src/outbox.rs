@@ -22,7 +22,7 @@ struct Waiting {
 }
 
 impl Outbox {
-    /// Returns the number by which they are to be released.
+    /// Lines news up. Returns the number by which they are to be [released](Outbox::release).
     pub(crate) fn add(&mut self, hearers: BTreeSet<NodeId>, news: News) -> u64 {
         self.added += 1;
         self.waiting.push(Waiting { number: self.added, is_ready: false, hearers, news });

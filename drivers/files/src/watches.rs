@@ -4,6 +4,7 @@
 //!  inotify_add_watch(2) ─► [`FileRequest::Watch`] ─► authority: noted, with the names in the directory
 //!  a change by another node ─► answered ─► recalls ─► [`News`] ─► the watcher's node has its kernel report it
 //! ```
+//! The changes of a name take [`Turns`], and the [`Outbox`] keeps their news in that order.
 //! Who watches a file has its directory watched. Nobody says when he is done: a node whose processes watch nothing any more
 //! says so when it hears something ([`FileNotice::Unwatch`]).
 

@@ -86,6 +86,7 @@ pub(crate) struct Node {
     pub(crate) binding: Binding,
     pub(crate) claims: Claims,
     pub(crate) away: Away,
+    /// Whose turn it is to make an object of System V IPC.
     pub(crate) numbering: Numbering,
     /// What those who have left have open still.
     pub(crate) remains: crate::remote::Remains,

@@ -51,7 +51,7 @@ const FREED_WITHIN: Duration = Duration::from_secs(1);
 const FREED_PAUSE: Duration = Duration::from_millis(10);
 /// How long the end of shells or of descriptors is waited for; then their locks and ports may outlast a refusal.
 const ENDED_WITHIN: Duration = Duration::from_secs(10);
-/// How often their move to the node that was asked for is tried while they start programs; then they stay.
+/// How often the move of restored processes to the node that was asked for is tried while they start programs; then they stay.
 const MOVES_MAX: usize = 8;
 
 /// What to restore a process with.

@@ -1,7 +1,7 @@
 //! Handles (`O_PATH`) that have stayed at a node to which their process comes back. seccomp_unotify(2) gives none, so each travels in a message
 //! (unix(7)): the process gets a socket in its place, and exchanges that for what it brings.
 
-use crate::moving::parked::syscalls::{CLOSE, DUP3, RECVMSG};
+use crate::moving::parked::syscalls::{CLOSE, DUP3, RECVMSG, int};
 use crate::moving::process::restore::Batch;
 use dunix_linux::Result;
 use dunix_wire::processes::DescriptorImage;
@@ -18,7 +18,7 @@ use std::os::fd::{AsFd, OwnedFd};
 const CONTROL_BYTES: usize = 24;
 const HEADER_BYTES: usize = 56;
 
-/// Puts sockets in the places of handles; the numbers of each.
+/// Puts sockets in the places of handles. Returns the numbers that each of these has in the process.
 pub(crate) fn wrap(descriptors: &mut [OwnedFd], numbers: &[Vec<i32>]) -> Result<Vec<Vec<i32>>> {
     let mut wrapped = Vec::new();
     for (fd, its) in descriptors.iter_mut().zip(numbers) {
@@ -35,17 +35,17 @@ pub(crate) fn receive(batch: &mut Batch, wrapped: &[Vec<i32>], all: &[Descriptor
     if wrapped.is_empty() {
         return;
     }
-    let word = |fd: i32| u64::from(fd.cast_unsigned());
     let used: BTreeSet<i32> = all.iter().map(|image| image.fd).collect();
-    let free = (0..i32::MAX).find(|fd| !used.contains(fd)).map_or(u64::MAX, word);
+    // The kernel gives what is received the lowest free number.
+    let free = (0..i32::MAX).find(|fd| !used.contains(fd)).map_or(u64::MAX, int);
     for numbers in wrapped {
         let Some(&socket) = numbers.first() else { continue };
         let script = batch.room(1, CONTROL_BYTES + HEADER_BYTES);
         let control = script.put(&[0; CONTROL_BYTES]);
         let header = script.put_words(&[0, 0, 0, 0, control, CONTROL_BYTES as u64, 0]);
-        script.must("receiving a handle", RECVMSG, [word(socket), header, 0, 0, 0, 0]);
+        script.must("receiving a handle", RECVMSG, [int(socket), header, 0, 0, 0, 0]);
         for &number in numbers {
-            batch.room(1, 0).must("placing a handle", DUP3, [free, word(number), 0, 0, 0, 0]);
+            batch.room(1, 0).must("placing a handle", DUP3, [free, int(number), 0, 0, 0, 0]);
         }
         batch.room(1, 0).must("closing a handle", CLOSE, [free, 0, 0, 0, 0, 0]);
     }

@@ -224,7 +224,7 @@ impl Made {
         while publishing.join_next().await.is_some() {}
     }
 
-    /// By which other nodes find its segments.
+    /// The names by which other nodes find its segments.
     pub(crate) fn numbers(&self) -> BTreeSet<SharedName> {
         let ids = (0..).take(self.count()).filter_map(|object| self.segment(object));
         ids.map(|id| SharedName::Number(IpcKind::SharedMemory, id)).collect()

@@ -53,7 +53,7 @@ const TURNS_MAX: usize = 3;
 pub(crate) struct IpcUse {
     /// Its threads that are in shmget(2), semget(2) or msgget(2).
     asks: BTreeMap<Pid, Ask>,
-    /// For which its last move was refused.
+    /// The bond for which its last move was refused.
     refused_for: Option<Bond>,
     /// Numbers that it has got.
     numbers: Vec<(IpcKind, i32)>,
@@ -101,7 +101,7 @@ const ASKS_MAX: usize = 4096;
 const NUMBERS_MAX: usize = 64;
 
 impl IpcUse {
-    /// Whether it knows numbers that mean something here and nothing elsewhere; `attached`: segments that would go with it.
+    /// What keeps it here, such as a number that means nothing elsewhere; `attached`: segments that would go with it.
     pub(crate) fn bond(&self, attached: &[i32]) -> Option<Bond> {
         if self.are_more || self.has_undoing() {
             return Some(Bond::Lasting);
@@ -604,7 +604,7 @@ impl Node {
         if moves { self.other_keeper_of(pid, name, false).await } else { Ok(None) }
     }
 
-    /// Whether it is a segment that is here, and neither comes nor goes.
+    /// Whether what is wanted is a segment that is here, and neither comes nor goes.
     pub(crate) fn has_segment(&self, wanted: &Wanted) -> bool {
         let Wanted::Numbered(kind @ IpcKind::SharedMemory, number) = *wanted else { return false };
         !self.away.has(&SharedName::Number(kind, number)) && segments::status(number).is_ok()

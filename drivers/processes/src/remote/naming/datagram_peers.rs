@@ -44,7 +44,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// `MSG_DONTWAIT`
 const AT_ONCE: i32 = 0x40;
 /// `SOL_SOCKET`, `SO_SNDTIMEO`
-const SEND_LIMIT: (i32, i32) = (1, 21);
+const SEND_TIMEOUT: (i32, i32) = (1, 21);
 
 /// The stand-ins of this node.
 #[derive(Debug, Default)]
@@ -101,7 +101,7 @@ impl Node {
     ) -> Result<()> {
         // What the stand-in has taken counts as sent: it waits for room, however little the client would.
         wish.is_nonblocking = false;
-        wish.settings.retain(|(level, name, _)| (*level, *name) != SEND_LIMIT);
+        wish.settings.retain(|(level, name, _)| (*level, *name) != SEND_TIMEOUT);
         let keeper = self.find_keeper(wish.name.clone(), false).await?;
         let keeper = keeper.filter(|keeper| *keeper != self.id).ok_or(Errno::CONNREFUSED)?;
         let job = self.look(|state| state.job_of(wish.pid)).ok_or(Errno::SRCH)?;

@@ -113,7 +113,9 @@ impl Node {
     fn unbound(&self, socket: &OwnedFd) -> Result<UnboundSocket> {
         let described = self.as_unbound(socket)?;
         let port = SocketAddr::try_from(getsockname(socket)?)?.port();
-        (port == 0).then_some(()).ok_or(Errno::INVAL)?;
+        if port != 0 {
+            return Err(Errno::INVAL);
+        }
         // Groups of multicast may be lost; keys and filters keep packets out.
         let may_lose = described.is_datagram && !socket_options::has_filter(socket.as_fd());
         let fits = may_lose || socket_options::has_only_settings(socket.as_fd());
