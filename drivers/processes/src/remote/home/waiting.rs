@@ -2,11 +2,14 @@
 //! own time-out is over. A call is tried before it waits, and without waiting again whenever the
 //! object is ready: whoever else uses the object may be faster.
 
-use super::objects::Object;
+use super::objects::{Object, Purpose};
 use super::sockets::is_unix;
+use super::watch::ready_now;
 use crate::remote::relays::pump::watch;
 use dunix_linux::waiting_call::WaitingCall;
 use dunix_linux::{Errno, Result};
+use dunix_wire::processes::image::RemoteKind;
+use rustix::event::PollFlags;
 use rustix::fs::{OFlags, fcntl_getfl};
 use rustix::net::sockopt::{Timeout, socket_timeout};
 use std::os::fd::{AsFd, OwnedFd};
@@ -23,7 +26,7 @@ const THREADS_MAX: usize = 1024;
 static THREADS: AtomicUsize = AtomicUsize::new(0);
 /// How often such a call is interrupted until it ends: it may not have begun when it is given up.
 const INTERRUPT_EVERY: Duration = Duration::from_millis(2);
-/// The pause of a call that has to wait though its object has hung up, which it may go on saying.
+/// The pause of a call that has to wait though its object has hung up or has input, which it may go on saying.
 const WATCH_AGAIN_AFTER: Duration = Duration::from_millis(2);
 /// How often a write to a full Unix socket is tried all the same: poll(2) does not tell of a shutdown(2) of that direction alone.
 pub(crate) const WRITE_AGAIN_AFTER: Duration = Duration::from_millis(250);
@@ -127,6 +130,14 @@ impl<'a> Waiting<'a> {
         Waiting { deadline: timeout.map(|timeout| Instant::now() + timeout), ..self }
     }
 
+    /// Whether a read that was told `EAGAIN` is of a terminal with input. Linux says so while another reader is in the call, and wakes nobody
+    /// for what that one leaves.
+    fn is_behind_a_reader(&self) -> bool {
+        self.interest.is_readable()
+            && matches!(self.object.purpose, Purpose::Calls(RemoteKind::Terminal { .. }))
+            && ready_now(&self.object.original) & PollFlags::IN.bits() != 0
+    }
+
     /// Makes attempts, which answer `EAGAIN` while it is too early and `EINTR` if they have had to wait, until one has an outcome.
     ///
     /// # Errors
@@ -153,7 +164,9 @@ impl<'a> Waiting<'a> {
                 let Ok(mut ready) = ready else { return Err(Errno::IO) };
                 let is_closed = ready.ready().is_read_closed() || ready.ready().is_write_closed();
                 match attempt() {
-                    Err(Errno::AGAIN) if is_closed => queue = watch_anew(fd, interest).await?,
+                    Err(Errno::AGAIN) if is_closed || self.is_behind_a_reader() => {
+                        queue = watch_anew(fd, interest).await?;
+                    }
                     Err(Errno::AGAIN) => ready.clear_ready(),
                     Err(Errno::INTR) => tokio::task::yield_now().await,
                     other => return other,
@@ -174,8 +187,7 @@ impl<'a> Waiting<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::remote::home::objects::{Purpose, reopen};
-    use dunix_wire::processes::image::RemoteKind;
+    use crate::remote::home::objects::reopen;
 
     #[tokio::test]
     async fn a_call_sleeps_again_when_a_pipe_that_had_hung_up_has_a_new_writer() {
@@ -192,5 +204,20 @@ mod tests {
         };
         let waiting = Waiting::to_read(&object, &never).within(Duration::from_millis(50));
         assert_eq!(waiting.until_done(attempt).await, Err(Errno::AGAIN));
+    }
+
+    #[tokio::test]
+    async fn a_read_of_a_terminal_gets_what_another_reader_has_left() {
+        let (read, write) = rustix::pipe::pipe().unwrap();
+        rustix::io::write(&write, b"\n").unwrap();
+        let purpose = Purpose::Calls(RemoteKind::Terminal { pts: 0 });
+        let object = Arc::new(Object::new(read, purpose, Vec::new()));
+        let (never, mut attempts) = (Notify::new(), 0);
+        let attempt = || {
+            attempts += 1;
+            if attempts > 3 { Ok(()) } else { Err(Errno::AGAIN) }
+        };
+        let waiting = Waiting::to_read(&object, &never).within(Duration::from_secs(30));
+        assert_eq!(waiting.until_done(attempt).await, Ok(()));
     }
 }
