@@ -42,7 +42,7 @@ use std::{
     path::{Path, PathBuf},
     sync::{
         Arc, Mutex, MutexGuard, Weak,
-        atomic::{AtomicU32, Ordering},
+        atomic::{AtomicBool, AtomicU32, Ordering},
         mpsc::{Receiver, SyncSender, TrySendError, sync_channel},
     },
     time::{Duration, Instant},
@@ -67,6 +67,8 @@ pub(crate) struct Reporter {
     thread: AtomicU32,
     /// What it reports now.
     now: Mutex<Option<News>>,
+    /// Whether the kernel has asked for the name that this is about.
+    is_looked_up: AtomicBool,
     /// With when its threads were started.
     queue: Mutex<Option<(SyncSender<Queued>, Instant)>>,
     /// Held while something is reported.
@@ -243,6 +245,9 @@ impl Reporter {
         let entry = |attr| former_entry(&mut mount.held(), attr);
         let absent = || Instead::Answer(Ok(FileReply::Absent { lease: false }));
         let real = |spot: &Spot| FileRequest::Lookup { parent: spot.dir, name: spot.name.clone() };
+        if matches!(request, FileRequest::Lookup { parent, name } if is(at, parent, name)) {
+            self.is_looked_up.store(true, Ordering::Release);
+        }
         Some(match (request, what) {
             (FileRequest::Lookup { parent, name }, what) if is(at, parent, name) => match what {
                 Happening::Made(_) => absent(),
@@ -265,7 +270,11 @@ impl Reporter {
             (
                 FileRequest::Unlink { .. } | FileRequest::Rmdir { .. } | FileRequest::Rename { .. },
                 _,
-            ) => Instead::Answer(Ok(FileReply::Done)),
+            ) => {
+                // Else the kernel is about to take the name from what has got it since. `ESTALE` has it ask, and try once more.
+                let is_meant = self.is_looked_up.load(Ordering::Acquire);
+                Instead::Answer(if is_meant { Ok(FileReply::Done) } else { Err(Errno::ESTALE) })
+            }
             (FileRequest::Setattr { ino, .. }, _) => {
                 mount.held().dating = Some((*ino, thread));
                 Instead::Ask(FileRequest::Getattr { ino: *ino })
@@ -323,6 +332,7 @@ fn report_all(
             for spot in spots(news) {
                 mount.expire(spot.dir, std::slice::from_ref(&spot.name.0));
             }
+            mount.reporter.is_looked_up.store(false, Ordering::Release);
             *mount.reporter.now() = Some(news.clone());
             let reported = give
                 .send(news.clone())

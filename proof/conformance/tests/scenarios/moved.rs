@@ -466,6 +466,9 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("watchers_that_are_outrun_miss_no_name", |lab| {
         same_here(lab, include_str!("outrun.py"), "")
     }),
+    Scenario::new("reports_to_watchers_spare_what_has_got_the_name", |lab| {
+        same_here(lab, include_str!("remade.py"), "")
+    }),
     Scenario::new("kept_mappings_follow_a_model", |lab| {
         resized(lab, "modelled", include_str!("modelled.py"))
     }),
