@@ -56,6 +56,8 @@ const LOOK_EVERY: Duration = Duration::from_secs(10);
 const START_EVERY: Duration = Duration::from_secs(1);
 /// So often news follow a folder that is renamed again and again; then they are dropped.
 const PATHS_MAX: usize = 8;
+/// So often news are tried by one path: who looks for their name at that moment has the kernel remember that it is absent.
+const ATTEMPTS_MAX: usize = 2;
 
 /// Makes the calling thread see names as guests do, and use no descriptors of others; returns where the volume lies, and its `st_dev`.
 pub(crate) type Viewpoint = Arc<dyn Fn() -> io::Result<(PathBuf, u64)> + Send + Sync>;
@@ -358,7 +360,7 @@ fn report(mut news: News, attempt: &dyn Fn(&News) -> bool, path: &dyn Fn(Ino) ->
         is_new
     };
     for _ in 0..PATHS_MAX {
-        if attempt(&news) {
+        if (0..ATTEMPTS_MAX).any(|_| attempt(&news)) {
             return;
         }
         let mut is_elsewhere = follow(&mut news.at);
@@ -496,6 +498,15 @@ mod tests {
             (dir == Ino(8)).then(|| b"new".to_vec())
         });
         assert_eq!(heard.take(), [News { at: spot(8, "new"), what: Happening::Made(Kind::File) }]);
+    }
+
+    #[test]
+    fn news_are_tried_again_in_a_folder_that_stays() {
+        let at = Spot { dir: Ino::ROOT, folder: Vec::new(), name: Name(b"x".to_vec()) };
+        let attempts = std::cell::Cell::new(0);
+        let attempt = |_: &News| attempts.replace(attempts.get() + 1) > 0;
+        report(News { at, what: Happening::Left(Kind::File) }, &attempt, &|_| Some(Vec::new()));
+        assert_eq!(attempts.get(), 2);
     }
 
     #[test]
