@@ -30,7 +30,7 @@ use std::os::unix::ffi::OsStringExt;
 use std::os::unix::fs::DirEntryExt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
 /// How names begin that nobody is to use.
@@ -370,14 +370,21 @@ impl Hidden {
 async fn see_off(node: Arc<Node>, id: i32) {
     /// Then somebody else is taken to have it.
     const GONE_WITHIN: Duration = Duration::from_secs(120);
-    const PAUSE: Duration = Duration::from_millis(2);
+    let began = Instant::now();
     let gone = async {
         while dunix_linux::segments::status(id).is_ok_and(|status| status.is_removed) {
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(pause_after(began.elapsed())).await;
         }
     };
     let _ = tokio::time::timeout(GONE_WITHIN, gone).await;
     node.away.settle(&[SharedName::Number(IpcKind::SharedMemory, id)]);
+}
+
+/// How long until the next look: a small part of the wait so far, since a move back is late by as much.
+fn pause_after(waited: Duration) -> Duration {
+    const PAUSE_MIN: Duration = Duration::from_millis(2);
+    const PAUSE_MAX: Duration = Duration::from_millis(500);
+    (waited / 8).clamp(PAUSE_MIN, PAUSE_MAX)
 }
 
 impl Drop for Hidden {
@@ -570,5 +577,16 @@ impl Node {
         if let Err(error) = given {
             tracing::warn!(node = %self.id, %error, "shared memory has lost a name");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_segment_that_lingers_is_looked_at_ever_more_seldom() {
+        let pause_ms = |waited_ms| pause_after(Duration::from_millis(waited_ms)).as_millis();
+        assert_eq!([0, 16, 800, 100_000].map(pause_ms), [2, 2, 100, 500]);
     }
 }
