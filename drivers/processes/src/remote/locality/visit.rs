@@ -85,11 +85,13 @@ pub(crate) enum Bond {
 }
 
 impl Bond {
-    /// Whether another try is worth it.
-    fn has_passed(self) -> bool {
+    /// Whether another try is worth it. `is_away`: whether a segment comes or goes; the kernel lists it meanwhile.
+    fn has_passed(self, is_away: impl FnOnce(&SharedName) -> bool) -> bool {
         match self {
             Bond::Lasting => false,
-            Bond::Object(kind, number) => !exists(kind, number),
+            Bond::Object(kind, number) => {
+                is_away(&SharedName::Number(kind, number)) || !exists(kind, number)
+            }
             Bond::Asking => true,
         }
     }
@@ -545,7 +547,8 @@ impl Node {
         });
         // Another thread may have had an object here for a moment only.
         let bond = self.with_ipc(pid, |ipc| ipc.refused_for.take_if(|_| was_refused)).flatten();
-        let was_refused = was_refused && !bond.is_some_and(Bond::has_passed);
+        let has_passed = bond.is_some_and(|bond| bond.has_passed(|name| self.away.has(name)));
+        let was_refused = was_refused && !has_passed;
         was_refused || host_pid.is_some_and(|host_pid| self.check_namespaces(host_pid).is_err())
     }
 
@@ -689,10 +692,11 @@ mod tests {
         let tid = Pid::new(7).unwrap();
         used.learn(tid, IpcKind::SharedMemory, Some(23 << 15 | 4712));
         used.learn(tid, IpcKind::SharedMemory, Some(23 << 15 | 4713));
-        assert!(!used.bond(&[]).unwrap().has_passed(), "one is there");
+        assert!(!used.bond(&[]).unwrap().has_passed(|_| false), "one is there");
+        assert!(used.bond(&[]).unwrap().has_passed(|_| true), "it is on its way");
         assert_eq!(used.for_child().bond(&[]), used.bond(&[]));
         assert_eq!(used.bond(&[23 << 15 | 4712]), None, "it goes along, and the other is no more");
-        assert!(Bond::Object(IpcKind::SharedMemory, 23 << 15 | 4713).has_passed());
+        assert!(Bond::Object(IpcKind::SharedMemory, 23 << 15 | 4713).has_passed(|_| false));
         assert_eq!(used.segments(&[23 << 15 | 4712, 5]), [23 << 15 | 4712]);
         dunix_linux::segments::remove(23 << 15 | 4712).unwrap();
     }
