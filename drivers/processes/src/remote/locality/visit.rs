@@ -9,7 +9,7 @@
 //! says that he may leave. Segments that are attached move with all who have them, as mapped files do. Who has a message queue open stays,
 //! so these are all made at one node.
 
-use super::numbering::MakersTurn;
+use super::numbering::{MakersTurn, is_number_of, number_next};
 use crate::moving::MapWish;
 use crate::node::Node;
 use crate::remote::naming::unix::is_listed;
@@ -24,7 +24,6 @@ use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
@@ -188,7 +187,7 @@ impl IpcUse {
 }
 
 /// Where the kernel lists the objects of a kind (proc(5)).
-fn list_of(kind: IpcKind) -> &'static str {
+pub(super) fn list_of(kind: IpcKind) -> &'static str {
     match kind {
         IpcKind::SharedMemory => "/proc/sysvipc/shm",
         IpcKind::Semaphores => "/proc/sysvipc/sem",
@@ -200,43 +199,6 @@ fn list_of(kind: IpcKind) -> &'static str {
 fn exists(kind: IpcKind, number: i32) -> bool {
     let Ok(list) = or_nothing(std::fs::read_to_string(list_of(kind))) else { return true };
     has_in_column(&list, 1, number)
-}
-
-/// Kernels keep an object at the place that the lower bits of its number name, or at the next free one; the other bits tell apart those
-/// that were there. So many nodes have so many places each; 4,096 are left above them, as many as there are segments (`SHMMNI`).
-const PLACE_BITS: u32 = 15;
-const NODES: u32 = 112;
-const PLACES: u32 = 256;
-
-/// Has the next object of a kind get a number among this node's: kernels would all begin with 0.
-fn number_next(kind: IpcKind, node: NodeId) -> std::io::Result<()> {
-    static MADE: [AtomicU32; 3] = [const { AtomicU32::new(0) }; 3];
-    let list = std::fs::read_to_string(list_of(kind)).unwrap_or_default();
-    let number = free_number(node, &MADE[kind as usize], &list);
-    match kind {
-        IpcKind::SharedMemory => segments::number_next(number),
-        IpcKind::Semaphores => segments::number_next_semaphores(number),
-        IpcKind::Queue => segments::number_next_queue(number),
-    }
-}
-
-/// The next number of a node whose place no listed object has, if there is one: the next free place may be another node's.
-fn free_number(node: NodeId, made: &AtomicU32, list: &str) -> u32 {
-    let place_of = |number: u32| number % (1 << PLACE_BITS);
-    let numbers = column_of(list, 1).filter_map(|number| number.parse::<u32>().ok());
-    let taken: BTreeSet<u32> = numbers.map(place_of).collect();
-    let next = || {
-        let made = made.fetch_add(1, Ordering::Relaxed);
-        let place = node.member() % NODES * PLACES + made % PLACES;
-        ((made / PLACES) & 0xffff) << PLACE_BITS | place
-    };
-    let free = (0..PLACES).map(|_| next()).find(|number| !taken.contains(&place_of(*number)));
-    free.unwrap_or_else(next)
-}
-
-/// Whether a number is among those of a node.
-fn is_number_of(node: NodeId, number: i32) -> bool {
-    u32::try_from(number).is_ok_and(|it| it % (1 << PLACE_BITS) / PLACES == node.member() % NODES)
 }
 
 fn kind_of(number: u64) -> Result<IpcKind> {
@@ -668,7 +630,7 @@ pub(crate) fn without_object(mut names: Vec<SharedName>) -> Vec<SharedName> {
 }
 
 /// Keys are in the first column, numbers in the second.
-fn column_of(list: &str, column: usize) -> impl Iterator<Item = &str> {
+pub(super) fn column_of(list: &str, column: usize) -> impl Iterator<Item = &str> {
     list.lines().skip(1).filter_map(move |line| line.split_whitespace().nth(column))
 }
 
@@ -714,15 +676,6 @@ mod tests {
         assert_eq!(used.for_child().bond(&[]), None);
         used.learn(second, kind, None);
         assert_eq!((used.bond(&[]), used.may_make(kind, 42)), (None, false));
-    }
-
-    #[test]
-    fn numbers_that_come_round_pass_over_what_is_still_there() {
-        let (node, made) = (NodeId(2), AtomicU32::new(2 * PLACES - 2));
-        // From the first round, at the last two places of the node.
-        let list = "key semid\n0 766\n0 767\n";
-        assert_eq!(free_number(node, &made, list), 2 << PLACE_BITS | 512);
-        assert_eq!(free_number(node, &made, list), 2 << PLACE_BITS | 513);
     }
 
     #[test]
