@@ -177,7 +177,7 @@ impl Node {
         let take_back = |(serial, times)| self.homes.take_back(serial, from, times);
         let closing: Vec<_> = given_up.into_iter().filter_map(take_back).collect();
         objects.publish().await;
-        self.adopt_names(objects.numbers()).await;
+        self.adopt_names(objects.segment_names()).await;
         self.adopt_names(arrivals.iter().flat_map(Arrival::shared_files).collect()).await;
         for closed in closing {
             closed.await;

@@ -17,7 +17,7 @@ use crate::remote::MEMORY_FOLDER;
 use crate::slots::SlotArena;
 use dunix_ids::{Ino, NodeId};
 use dunix_linux::Errno;
-use dunix_wire::processes::resident::{LINKS_MAX, MemoryFile, MemoryKind};
+use dunix_wire::processes::resident::{LINKS_MAX, MemoryFile, MemoryKind, MemorySegment};
 use dunix_wire::processes::{IpcKind, Refusal, SharedName};
 use rustix::fs::{
     CWD, Mode, OFlags, RenameFlags, fchmod, fstat, link, lstat, open, renameat_with, unlink,
@@ -86,6 +86,19 @@ impl Away {
         let _ = tokio::time::timeout(SETTLED_WITHIN, wait).await;
     }
 
+    /// The same for a thread's call, which ends with `EINTR` if it is cancelled: the move may be waiting for that thread to park.
+    pub(crate) async fn settled_unless(
+        &self,
+        name: &SharedName,
+        cancelled: &Notify,
+    ) -> Result<(), Errno> {
+        tokio::select! {
+            biased;
+            () = self.settled(name) => Ok(()),
+            () = cancelled.notified() => Err(Errno::INTR),
+        }
+    }
+
     fn settle(&self, names: &[SharedName]) {
         lock(&self.names).retain(|name| !names.contains(name));
         self.settled.notify_waiters();
@@ -147,26 +160,28 @@ impl Drop for Spreading<'_> {
     }
 }
 
-/// A segment that is being made and filled here: nobody attaches it until this is dropped.
+/// A segment that is being made and filled here: nobody finds or attaches it until this is dropped.
 pub(super) struct Coming {
     node: Arc<Node>,
-    name: SharedName,
+    names: Vec<SharedName>,
 }
 
 impl Coming {
     /// Waits for the end of what it has left here before; `None` if another move still holds its number back.
-    pub(super) async fn try_new(node: &Arc<Node>, id: i32) -> Option<Coming> {
-        let name = SharedName::Number(IpcKind::SharedMemory, id);
-        node.away.settled(&name).await;
-        let is_new = lock(&node.away.names).insert(name.clone());
+    pub(super) async fn try_new(node: &Arc<Node>, segment: &MemorySegment) -> Option<Coming> {
+        let number = SharedName::Number(IpcKind::SharedMemory, segment.id);
+        node.away.settled(&number).await;
+        let mut names = segments::names_of(segment);
+        names.retain(|name| lock(&node.away.names).insert(name.clone()));
         node.arena.note_memory_left();
-        is_new.then(|| Coming { node: node.clone(), name })
+        let coming = Coming { node: node.clone(), names };
+        coming.names.contains(&number).then_some(coming)
     }
 }
 
 impl Drop for Coming {
     fn drop(&mut self) {
-        self.node.away.settle(std::slice::from_ref(&self.name));
+        self.node.away.settle(&self.names);
     }
 }
 
@@ -255,12 +270,7 @@ impl Hidden {
                 Mapped::File(ino) => (vec![SharedName::Mapped(ino)], MemoryKind::Anonymous, 0),
                 Mapped::Segment(id) => {
                     let (segment, bytes) = segments::describe(node, id)?;
-                    let mut names = vec![SharedName::Number(IpcKind::SharedMemory, id)];
-                    // Without a key: made by `IPC_PRIVATE`, or removed.
-                    if segment.key != 0 {
-                        names.push(SharedName::Key(IpcKind::SharedMemory, segment.key));
-                    }
-                    (names, MemoryKind::Segment(segment), bytes)
+                    (segments::names_of(&segment), MemoryKind::Segment(segment), bytes)
                 }
             };
             has_names |= !names.is_empty();
@@ -349,7 +359,10 @@ impl Hidden {
                 MemoryKind::Anonymous | MemoryKind::Spread(_) => Ok(()),
                 MemoryKind::File(_) => node.at_memory((0, 0), move || unlink(object.place)).await,
                 MemoryKind::Segment(segment) if segment.is_removed => Ok(()),
-                MemoryKind::Segment(segment) => dunix_linux::segments::remove(segment.id),
+                MemoryKind::Segment(segment) => {
+                    wait_for_lookers(&node, segment.key).await;
+                    dunix_linux::segments::remove(segment.id)
+                }
             };
             if let Err(error) = removed {
                 tracing::warn!(node = %node.id, %error, "shared memory that has moved stays here");
@@ -363,6 +376,19 @@ impl Hidden {
                 }
             }
         }
+    }
+}
+
+/// Waits for the threads that have been told to call shmget(2) here: without the key they would make a second segment.
+async fn wait_for_lookers(node: &Node, key: i32) {
+    /// One may have been stopped.
+    const CALLED_WITHIN: Duration = Duration::from_secs(2);
+    let (name, began) = (SharedName::Key(IpcKind::SharedMemory, key), Instant::now());
+    while key != 0
+        && began.elapsed() < CALLED_WITHIN
+        && node.look(|state| state.locals.values().any(|local| local.ipc.looks_for(&name)))
+    {
+        tokio::time::sleep(pause_after(began.elapsed())).await;
     }
 }
 
@@ -583,6 +609,16 @@ impl Node {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn who_waits_for_a_name_can_park() {
+        let (away, cancelled) = (Away::default(), Notify::new());
+        let name = SharedName::Key(IpcKind::SharedMemory, 42);
+        cancelled.notify_one();
+        assert_eq!(away.settled_unless(&name, &cancelled).await, Ok(()));
+        lock(&away.names).insert(name.clone());
+        assert_eq!(away.settled_unless(&name, &cancelled).await, Err(Errno::INTR));
+    }
 
     #[test]
     fn a_segment_that_lingers_is_looked_at_ever_more_seldom() {

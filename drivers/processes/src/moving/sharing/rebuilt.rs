@@ -2,7 +2,7 @@
 
 use super::named::Unnamed;
 use super::objects::{find, runs_of};
-use super::segments::Segment;
+use super::segments::{Segment, names_of};
 use crate::moving::descriptors::connections::{Begin, MadeConnection};
 use crate::moving::descriptors::files::OpenedFiles;
 use crate::moving::descriptors::pipes::MadePipe;
@@ -19,7 +19,7 @@ use dunix_wire::processes::resident::{
     Backing, CONNECTIONS_MAX, Common, Copied, FILES_MAX, Mapping, MemoryKind, MemoryObject,
     OBJECTS_MAX, PAIRS_MAX, PIPES_MAX, places_of,
 };
-use dunix_wire::processes::{IpcKind, Refusal, SharedName};
+use dunix_wire::processes::{Refusal, SharedName};
 use rustix::fs::{
     Gid, MemfdFlags, Mode, OFlags, SealFlags, SeekFrom, Uid, fcntl_add_seals, fstat, ftruncate,
 };
@@ -225,9 +225,12 @@ impl Made {
     }
 
     /// The names by which other nodes find its segments.
-    pub(crate) fn numbers(&self) -> BTreeSet<SharedName> {
-        let ids = (0..).take(self.count()).filter_map(|object| self.segment(object));
-        ids.map(|id| SharedName::Number(IpcKind::SharedMemory, id)).collect()
+    pub(crate) fn segment_names(&self) -> BTreeSet<SharedName> {
+        let segments = self.described.iter().filter_map(|object| match &object.kind {
+            MemoryKind::Segment(segment) => Some(segment),
+            _ => None,
+        });
+        segments.flat_map(names_of).collect()
     }
 
     /// The number of an object that is a segment.

@@ -4,8 +4,8 @@ use super::named::Coming;
 use crate::moving::memory::smaps::Area;
 use crate::node::{Node, lock};
 use dunix_linux::{Errno, segments};
-use dunix_wire::processes::IpcKind;
 use dunix_wire::processes::resident::MemorySegment;
+use dunix_wire::processes::{IpcKind, SharedName};
 use std::sync::{Arc, Mutex};
 
 /// The number of the segment that a mapping shows.
@@ -20,6 +20,15 @@ pub(super) fn describe(node: &Node, id: i32) -> Result<(MemorySegment, u64), Err
     let segments::Status { key, bytes, mode, is_removed, .. } = status;
     let (uid, gid) = (guest_id(status.uid), guest_id(status.gid));
     Ok((MemorySegment { id, key, mode, uid, gid, is_removed }, bytes))
+}
+
+/// By what it is found: its number, and its key unless it was made by `IPC_PRIVATE` or is removed.
+pub(super) fn names_of(segment: &MemorySegment) -> Vec<SharedName> {
+    let mut names = vec![SharedName::Number(IpcKind::SharedMemory, segment.id)];
+    if segment.key != 0 {
+        names.push(SharedName::Key(IpcKind::SharedMemory, segment.key));
+    }
+    names
 }
 
 /// One that has come. Dropped before it is [published](Segment::publish), it is gone.
@@ -41,7 +50,7 @@ impl Segment {
         let id = |id: u32| node.ids_base.checked_add(id).ok_or(Errno::PROTO);
         let owner = (id(described.uid)?, id(described.gid)?);
         let key = if described.is_removed { 0 } else { described.key };
-        let coming = Coming::try_new(node, described.id).await.ok_or(Errno::EXIST)?;
+        let coming = Coming::try_new(node, described).await.ok_or(Errno::EXIST)?;
         let _turn = node.numbering.turn(IpcKind::SharedMemory, &node.runtime).await;
         let attached = segments::Attached::make(described.id, key, bytes)?;
         let (attached, coming) = (Mutex::new(Some(attached)), Mutex::new(Some(coming)));

@@ -90,7 +90,7 @@ impl FileClaims {
             return Err(Refusal::Descriptor { fd: held.lock.fd, what });
         }
         for name in mapped {
-            let keeper = node.other_keeper_of(pid, name, true).await;
+            let keeper = node.other_keeper_of(pid, name, true, &tokio::sync::Notify::new()).await;
             if let Some(other) = keeper.map_err(|_| Refusal::NodeNotLive)? {
                 let mapping = format!("a file that processes of {other} have mapped for writing");
                 return Err(Refusal::SharedMemory { mapping });

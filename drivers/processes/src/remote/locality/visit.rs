@@ -67,8 +67,8 @@ pub(crate) struct IpcUse {
 struct Ask {
     /// The key that it may make: this node does not give that up meanwhile.
     makes: Option<(IpcKind, i32)>,
-    /// It has been told to make its call here.
-    is_due: bool,
+    /// The key with which it has been told to make its call here.
+    due: Option<SharedName>,
     _turn: Option<MakersTurn>,
 }
 
@@ -111,7 +111,7 @@ impl IpcUse {
         let mut numbers = self.numbers.iter().copied();
         match numbers.find(|&(kind, number)| !goes(kind, number) && exists(kind, number)) {
             Some((kind, number)) => Some(Bond::Object(kind, number)),
-            None => self.asks.values().any(|ask| ask.is_due).then_some(Bond::Asking),
+            None => self.asks.values().any(|ask| ask.due.is_some()).then_some(Bond::Asking),
         }
     }
 
@@ -123,6 +123,11 @@ impl IpcUse {
     /// Whether one of its threads may be making an object with this key.
     pub(crate) fn may_make(&self, kind: IpcKind, key: i32) -> bool {
         self.asks.values().any(|ask| ask.makes == Some((kind, key)))
+    }
+
+    /// Whether one of its threads is about to look for this key in this node's kernel.
+    pub(crate) fn looks_for(&self, key: &SharedName) -> bool {
+        self.asks.values().any(|ask| ask.due.as_ref() == Some(key))
     }
 
     fn ask(&mut self, tid: Pid, ask: Ask) {
@@ -201,6 +206,17 @@ fn exists(kind: IpcKind, number: i32) -> bool {
     has_in_column(&list, 1, number)
 }
 
+/// Whether this is the key or number of a segment that the kernel surely has.
+fn is_segment_listed(name: &SharedName) -> bool {
+    let (column, wanted) = match *name {
+        SharedName::Key(IpcKind::SharedMemory, key) => (0, key),
+        SharedName::Number(IpcKind::SharedMemory, number) => (1, number),
+        _ => return false,
+    };
+    let list = std::fs::read_to_string(list_of(IpcKind::SharedMemory));
+    list.is_ok_and(|list| has_in_column(&list, column, wanted))
+}
+
 fn kind_of(number: u64) -> Result<IpcKind> {
     Ok(match number {
         SHMGET => IpcKind::SharedMemory,
@@ -262,6 +278,15 @@ impl Wanted {
     fn makes(&self) -> Option<(IpcKind, i32)> {
         match *self {
             Wanted::Object { kind, key, makes } if makes || key == PRIVATE => Some((kind, key)),
+            _ => None,
+        }
+    }
+
+    /// The key or number of an object of System V IPC.
+    fn ipc_name(&self) -> Option<SharedName> {
+        match *self {
+            Wanted::Object { kind, key, .. } => Some(SharedName::Key(kind, key)),
+            Wanted::Numbered(kind, number) => Some(SharedName::Number(kind, number)),
             _ => None,
         }
     }
@@ -343,21 +368,29 @@ impl Node {
         wanted: &Arc<Wanted>,
         cancelled: &Notify,
     ) -> Result<()> {
-        let makes = wanted.makes();
-        self.with_ipc(pid, |ipc| ipc.ask(tid, Ask { makes, is_due: false, _turn: None }));
-        if !wanted.is_new() && self.mesh.is_some() {
-            self.go_to_keeper(pid, wanted, cancelled).await?;
+        let (makes, deadline) = (wanted.makes(), Instant::now() + GOES_WITHIN);
+        let moves = matches!(**wanted, Wanted::Object { kind: IpcKind::SharedMemory, .. })
+            && !wanted.is_new();
+        loop {
+            let left = self.arena.memory_left();
+            self.with_ipc(pid, |ipc| ipc.ask(tid, Ask { makes, due: None, _turn: None }));
+            if !wanted.is_new() && self.mesh.is_some() {
+                self.go_to_keeper(pid, wanted, cancelled).await?;
+            }
+            let turn = match makes {
+                Some((kind, _)) => tokio::select! {
+                    biased;
+                    () = cancelled.notified() => return Err(Errno::INTR),
+                    turn = self.numbering.turn(kind, &self.runtime) => Some(turn),
+                },
+                None => None,
+            };
+            self.note_use((pid, tid), wanted, turn);
+            // In this order: a segment that leaves from now on keeps its key here until the call is made.
+            if !moves || self.arena.memory_left() == left || Instant::now() >= deadline {
+                return Ok(());
+            }
         }
-        let turn = match makes {
-            Some((kind, _)) => tokio::select! {
-                biased;
-                () = cancelled.notified() => return Err(Errno::INTR),
-                turn = self.numbering.turn(kind, &self.runtime) => Some(turn),
-            },
-            None => None,
-        };
-        self.note_use((pid, tid), wanted, turn);
-        Ok(())
     }
 
     /// The thread is about to learn the number of an object.
@@ -368,7 +401,7 @@ impl Node {
         {
             tracing::debug!(%error, "an object may get a number that another node has");
         }
-        self.with_ipc(pid, |ipc| ipc.ask(tid, Ask { makes, is_due: true, _turn: turn }));
+        self.with_ipc(pid, |ipc| ipc.ask(tid, Ask { makes, due: wanted.ipc_name(), _turn: turn }));
     }
 
     /// It will tell of each object anew before it uses that.
@@ -428,21 +461,24 @@ impl Node {
             self.join_queues(pid, name, deadline, cancelled).await?;
         }
         loop {
-            if let Wanted::Numbered(kind, number) = **wanted {
-                let name = SharedName::Number(kind, number);
-                tokio::select! {
-                    biased;
-                    () = self.away.settled(&name) => {}
-                    () = cancelled.notified() => return Err(Errno::INTR),
-                }
+            if let Some(name) = wanted.ipc_name() {
+                self.away.settled_unless(&name, cancelled).await?;
                 // For as long as the move takes: what is written to it meanwhile would be lost.
                 if self.away.has(&name) {
                     continue;
                 }
             }
-            let Some(keeper) = self.other_keeper(pid, wanted).await? else { return Ok(()) };
-            if !self.go_to(pid, keeper, deadline, cancelled).await? {
-                return Err(wanted.refusal());
+            let Some(keeper) = self.other_keeper(pid, wanted, cancelled).await? else {
+                return Ok(());
+            };
+            if self.go_to(pid, keeper, deadline, cancelled).await? {
+                continue;
+            }
+            // A segment may have come since its keeper was asked for, and be what keeps the process here.
+            let name = wanted.ipc_name().ok_or(wanted.refusal())?;
+            let is_here = is_segment_listed(&name);
+            if !self.away.has(&name) {
+                return if is_here { Ok(()) } else { Err(wanted.refusal()) };
             }
         }
     }
@@ -457,10 +493,11 @@ impl Node {
     ) -> Result<()> {
         let name = SharedName::Queue(name.to_vec());
         let is_here = without_object(vec![name.clone()]).is_empty();
-        if is_here || self.other_keeper_of(pid, name, false).await?.is_some() {
+        if is_here || self.other_keeper_of(pid, name, false, cancelled).await?.is_some() {
             return Ok(());
         }
-        while let Some(keeper) = self.other_keeper_of(pid, SharedName::Queues, true).await?
+        while let Some(keeper) =
+            self.other_keeper_of(pid, SharedName::Queues, true, cancelled).await?
             && self.go_to(pid, keeper, deadline, cancelled).await?
         {}
         Ok(())
@@ -519,6 +556,7 @@ impl Node {
         self: &Arc<Node>,
         pid: Pid,
         wanted: &Arc<Wanted>,
+        cancelled: &Notify,
     ) -> Result<Option<NodeId>> {
         if matches!(**wanted, Wanted::Home(home) if home == self.id) {
             // It has followed the process here, which gets the description itself only by arriving.
@@ -537,14 +575,14 @@ impl Node {
             return Ok(self.node_of(*other).await.filter(|node| *node != self.id));
         }
         if let Wanted::Numbered(kind, number) = **wanted {
-            return self.other_keeper_by_number(pid, kind, number).await;
+            return self.other_keeper_by_number(pid, kind, number, cancelled).await;
         }
         // The tree may be asked.
         let (node, asked) = (self.clone(), wanted.clone());
         let named = self.runtime.spawn_blocking(move || asked.name(&node));
         let name = named.await.unwrap_or(Err(Errno::IO))?;
         let Some((name, claims)) = name else { return Ok(None) };
-        self.other_keeper_of(pid, name, claims).await
+        self.other_keeper_of(pid, name, claims, cancelled).await
     }
 
     /// Which other node has the object of a number: the one that made it, unless it is a segment that has moved.
@@ -553,6 +591,7 @@ impl Node {
         pid: Pid,
         kind: IpcKind,
         number: i32,
+        cancelled: &Notify,
     ) -> Result<Option<NodeId>> {
         let (name, moves) = (SharedName::Number(kind, number), kind == IpcKind::SharedMemory);
         if moves && exists(kind, number) {
@@ -566,7 +605,7 @@ impl Node {
             }
         }
         // In this order: a node tells the founder before it lets go of a segment.
-        if moves { self.other_keeper_of(pid, name, false).await } else { Ok(None) }
+        if moves { self.other_keeper_of(pid, name, false, cancelled).await } else { Ok(None) }
     }
 
     /// Whether what is wanted is a segment that is here, and neither comes nor goes.
@@ -581,11 +620,12 @@ impl Node {
         pid: Pid,
         name: SharedName,
         claims: bool,
+        cancelled: &Notify,
     ) -> Result<Option<NodeId>> {
         if claims {
             self.note_name(name.clone(), Some(pid));
         }
-        self.away.settled(&name).await;
+        self.away.settled_unless(&name, cancelled).await?;
         let mut not = None;
         for _ in 0..TURNS_MAX {
             let found = self.find_keeper_but(name.clone(), claims, not).await?;
@@ -667,10 +707,17 @@ mod tests {
     fn each_thread_that_asks_keeps_its_key_and_its_process_here() {
         let (mut used, kind) = (IpcUse::default(), IpcKind::Queue);
         let [first, second] = [7, 8].map(|tid| Pid::new(tid).unwrap());
-        let ask = |is_due| Ask { makes: Some((kind, 42)), is_due, _turn: None };
+        let key = SharedName::Key(kind, 42);
+        let ask = |is_due: bool| Ask {
+            makes: Some((kind, 42)),
+            due: is_due.then_some(key.clone()),
+            _turn: None,
+        };
         used.ask(first, ask(false));
         assert_eq!((used.bond(&[]), used.may_make(kind, 42)), (None, true));
+        assert!(!used.looks_for(&key));
         used.ask(second, ask(true));
+        assert!(used.looks_for(&key));
         used.learn(first, kind, None);
         assert_eq!((used.bond(&[]), used.may_make(kind, 42)), (Some(Bond::Asking), true));
         assert_eq!(used.for_child().bond(&[]), None);
