@@ -452,7 +452,9 @@ pub const HIGH_FD_WORDS: usize = REMOTE_FDS as usize / 64 - REMOTE_FD_WORDS;
 
 /// Where an image has found sites to rewrite in its dynamic linker, for the next one at this node; zeros: not known. Only shims read it, and a
 /// wrong one only leaves sites as they are.
-pub type LinkerHint = [u64; 2];
+pub type LinkerHint = [u32; LINKER_HINT_WORDS];
+/// One for the linker and one for each site; further sites stay as they are. That of glibc 2.36 has 37 `cpuid`, and 46 calls of which few are hot.
+pub const LINKER_HINT_WORDS: usize = 80;
 
 /// Descriptors whose records the shim rewrites (signalfd(2), fanotify(7)) and that outlive an exec: the complement of each one's number, then zeros.
 pub type RecordFdList = [i32; RECORD_FDS_MAX];

@@ -2,8 +2,9 @@
 //!
 //! Without `DUNIX_TEST_ALL_TEXT` only a few megabytes are looked at: what every process maps.
 
+use dunix_shim_core::rewrite::Form;
+use dunix_shim_core::rewrite::decode::{Instruction, movable, relocatable};
 use dunix_shim_core::rewrite::known::{self, Known};
-use dunix_shim_core::rewrite::{Form, decode::movable};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
@@ -63,14 +64,18 @@ fn check(object: &PathBuf) -> u64 {
         for filler in [0x00, 0xff] {
             let mut code = bytes.clone();
             code.resize(bytes.len() + 16, filler);
-            let Some(length) = movable(&code) else { continue };
+            let Some(Instruction { length, distance_at }) = relocatable(&code) else { continue };
             let name = text.split_whitespace().next().unwrap_or("");
             // Nor are tables that look like some, and prefixes that the disassembler sets apart.
             if text.contains("(bad)") || name == text && name.starts_with("rex") {
                 continue;
             }
             assert_eq!(length, bytes.len(), "{}: {bytes:x?} {text}", object.display());
-            assert!(!text.contains("%rip"), "{bytes:x?} {text}");
+            assert_eq!(distance_at.is_some(), text.contains("%rip"), "{bytes:x?} {text}");
+            if let Some(distance) = distance_at.and_then(|at| bytes[at..].first_chunk()) {
+                let operand = format!("{:#x}(%rip)", i32::from_le_bytes(*distance).unsigned_abs());
+                assert!(text.contains(&operand), "{bytes:x?} {text}");
+            }
             assert!(!PLACED.iter().any(|placed| name.starts_with(placed)), "{bytes:x?} {text}");
             moved += 1;
         }
@@ -96,12 +101,11 @@ fn check_known(object: &PathBuf) -> usize {
         let name = if matches!(known, Known::Cpuid(_)) { "cpuid" } else { "syscall" };
         assert_eq!(starts.get(&at).copied(), Some(name), "{place}");
         match known {
-            Known::Cpuid(lead) => {
-                assert!(
-                    starts.get(&(at - lead)).is_some_and(|it| it.starts_with("mov")),
-                    "{place}"
-                );
-                for (_, hidden) in addresses.range(at - lead + 1..at - lead + 5) {
+            Known::Cpuid(moved) => {
+                let start = at - moved.before;
+                assert!(starts.contains_key(&start), "{place}");
+                assert!(starts.contains_key(&(start + moved.bytes())), "{place}");
+                for (_, hidden) in addresses.range(start + 1..start + 5) {
                     assert!(!text.contains(&format!(" {hidden} <")), "a branch leads into {place}");
                 }
             }

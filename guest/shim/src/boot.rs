@@ -195,7 +195,7 @@ fn start_with_daemon(thread: &Thread, info: &'static StartInfo) -> i32 {
     PROCESS.slot.store(info.slot, Ordering::Relaxed);
     PROCESS.remote.set(&info.remote_fds, (info.flags & START_HIGH_FDS != 0).then_some(&HIGH));
     calls::io::records::inherit(thread, info.record_fds);
-    rewrite::note_hint(info.linker);
+    rewrite::note_hint(&info.linker);
     thread.tid.set(info.pid);
     calls::time::cpu_time::inherit(thread, info);
     let path = CStr::from_bytes_until_nul(&info.paths).unwrap_or_default();

@@ -4,8 +4,8 @@
 
 use crate::guest_memory::Plain;
 use dunix_guest_abi::doorbell::{
-    ChildInfo, ExecRequest, LockWish, Locking, PATH_BYTES, RECORD_FDS_MAX, REMOTE_FD_WORDS,
-    RemoteCall, SigInfo, StartInfo, WaitResult,
+    ChildInfo, ExecRequest, LINKER_HINT_WORDS, LockWish, Locking, PATH_BYTES, RECORD_FDS_MAX,
+    REMOTE_FD_WORDS, RemoteCall, SigInfo, StartInfo, WaitResult,
 };
 use dunix_guest_abi::moving::{ParkRecord, ScriptCall, ScriptHeader};
 use dunix_guest_abi::settings::{MemoryPolicy, SETTINGS};
@@ -13,13 +13,15 @@ use dunix_guest_abi::settings::{MemoryPolicy, SETTINGS};
 const _: () = {
     assert!(
         size_of::<StartInfo>()
-            == (6 + RECORD_FDS_MAX) * 4 + 8 * (REMOTE_FD_WORDS + 4 + 2 * 18) + 2 * PATH_BYTES
+            == (6 + RECORD_FDS_MAX + LINKER_HINT_WORDS) * 4
+                + 8 * (REMOTE_FD_WORDS + 2 + 2 * 18)
+                + 2 * PATH_BYTES
     );
     assert!(size_of::<ChildInfo>() == 2 * 4);
     assert!(
         size_of::<ExecRequest>()
-            == (4 + RECORD_FDS_MAX) * 4
-                + 8 * (5 + REMOTE_FD_WORDS + SETTINGS + 3 * 4 + 2)
+            == (4 + RECORD_FDS_MAX + LINKER_HINT_WORDS) * 4
+                + 8 * (5 + REMOTE_FD_WORDS + SETTINGS + 3 * 4)
                 + size_of::<MemoryPolicy>()
     );
     assert!(size_of::<WaitResult>() == 6 * 4 + 18 * 8);

@@ -59,9 +59,12 @@ pub(crate) fn read_code(input: &[u8]) {
     while let Some((at, known)) = known::find(text, from, |_| true) {
         let is_one = matches!(text[at..], [0x0f, 0x05 | 0xa2, ..]);
         assert!(at >= from && is_one, "neither a call nor cpuid at {at}");
-        if let known::Known::Cpuid(lead) = known {
-            let stub = cpuid::stub(&text[at - lead..at], call, call ^ number, number);
-            assert!(stub.is_some(), "no stub for a lead of {lead} bytes");
+        assert_eq!(known::known(text, at, |_| true), Some(known));
+        if let known::Known::Cpuid(moved) = known {
+            let code = &text[at - moved.before..][..moved.bytes()];
+            let stub = cpuid::stub(moved, code, call, call ^ number, number);
+            // What follows may name data that the stub does not reach.
+            assert!(stub.is_some() || moved.behind != 0, "no stub for {moved:?}");
         }
         from = at + 1;
     }

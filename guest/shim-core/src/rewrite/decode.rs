@@ -1,7 +1,7 @@
 //! Lengths of the x86-64 instructions that may be moved to another place.
 //!
-//! Refuses (`None`) whatever depends on its own address (branches, calls, RIP-relative operands), whatever enters the
-//! kernel, and every instruction that it does not know: a refusal costs speed, a wrong length a program.
+//! Refuses (`None`) branches and calls, whatever enters the kernel, and every instruction that it does not know: a refusal
+//! costs speed, a wrong length a program.
 
 /// Most bytes of an instruction.
 pub const INSTRUCTION_MAX: usize = 15;
@@ -30,9 +30,24 @@ enum Shape {
     Count,
 }
 
-/// Length of the instruction that `code` begins with, if it may be moved.
+/// An instruction that does the same at another place, if its distance is put right.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Instruction {
+    /// Its bytes.
+    pub length: usize,
+    /// Where among them the distance of a RIP-relative operand lies: 32 bits, counted from the instruction's end.
+    pub distance_at: Option<usize>,
+}
+
+/// Length of the instruction that `code` begins with, if it may be moved as it is.
 #[must_use]
 pub fn movable(code: &[u8]) -> Option<usize> {
+    relocatable(code).filter(|it| it.distance_at.is_none()).map(|it| it.length)
+}
+
+/// The instruction that `code` begins with.
+#[must_use]
+pub fn relocatable(code: &[u8]) -> Option<Instruction> {
     let mut at = 0;
     let is_narrow = *code.first()? == OPERAND_SIZE;
     if is_narrow {
@@ -84,7 +99,12 @@ pub fn movable(code: &[u8]) -> Option<usize> {
             Shape::Count if *code.get(at)? >> 3 & 7 <= 1 => modrm(&code[at..])?,
             Shape::Count => return None,
         };
-    (length <= INSTRUCTION_MAX && length <= code.len()).then_some(length)
+    if length > INSTRUCTION_MAX || length > code.len() {
+        return None;
+    }
+    let has_modrm = !matches!(shape, Shape::Bare | Shape::Byte | Shape::Word | Shape::Full);
+    let distance_at = (has_modrm && is_relative(code[at])).then_some(at + 1);
+    Some(Instruction { length, distance_at })
 }
 
 fn one_byte(opcode: u8) -> Option<Shape> {
@@ -131,7 +151,12 @@ fn two_bytes(second: u8, is_narrow: bool) -> Option<Shape> {
     })
 }
 
-/// Bytes of `ModRM` with what belongs to it; `None` if the operand is relative to the instruction.
+/// Whether a `ModRM` names an operand relative to the instruction.
+fn is_relative(modrm: u8) -> bool {
+    modrm & 0b1100_0111 == 5
+}
+
+/// Bytes of `ModRM` with what belongs to it.
 fn modrm(code: &[u8]) -> Option<usize> {
     let byte = *code.first()?;
     let (mode, base) = (byte >> 6, byte & 7);
@@ -143,15 +168,13 @@ fn modrm(code: &[u8]) -> Option<usize> {
     if base == 4 {
         is_absolute = mode == 0 && *code.get(1)? & 7 == 5;
         length += 1;
-    } else if mode == 0 && base == 5 {
-        return None;
     }
     Some(
         length
             + match mode {
                 1 => 1,
                 2 => 4,
-                _ if is_absolute => 4,
+                _ if is_absolute || is_relative(byte) => 4,
                 _ => 0,
             },
     )
@@ -192,6 +215,16 @@ mod tests {
         ] {
             assert_eq!(movable(code), None, "{code:x?}");
         }
+    }
+
+    #[test]
+    fn a_relative_operand_is_found_before_its_immediate() {
+        let found = |code: &[u8]| relocatable(code).map(|it| (it.length, it.distance_at));
+        assert_eq!(found(&[0x83, 0x3d, 1, 2, 3, 4, 12]), Some((7, Some(2))));
+        assert_eq!(found(&[0x48, 0x8b, 0x05, 1, 2, 3, 4]), Some((7, Some(3))));
+        assert_eq!(found(&[0xbf, 0x05, 0, 0, 0]), Some((5, None)), "an immediate");
+        assert_eq!(found(&[0x89, 0x45, 8]), Some((3, None)), "relative to rbp");
+        assert_eq!(found(&[0xff, 0x25, 0, 0, 0, 0]), None, "a jump");
     }
 
     proptest! {

@@ -1,7 +1,7 @@
 //! Sites that are known by their bytes, before anything has trapped there.
 //!
 //! ```text
-//! .., 0f a2                           `cpuid` behind what loads its question
+//! .., 0f a2, ..                       `cpuid` behind what loads its question, or beside a store of its answer
 //! b8 number, 0f 05                    a hot call behind the load of its number
 //! 31 c0, 0f 05, 48 3d 00 f0 ff ff     read(2), and the test for an error that C libraries make
 //! b8 number .. 0f 05, 48 3d 00 f0 ff ff   a hot call whose load is a few instructions away
@@ -25,58 +25,28 @@ const TESTED: Form = Form::Followed(6);
 const DISTANCE_MAX: usize = 16;
 /// Bytes that are looked at together.
 const CHUNK: usize = 64;
-const PAGE: usize = 4096;
 
 /// What is at a site.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Known {
     /// A call, and how it is rewritten.
     Call(Form),
-    /// `cpuid`, and the bytes of its [lead](cpuid::lead).
-    Cpuid(usize),
-}
-
-/// Some pages of a text, counted from its start. Those that are 64 apart have the same bit.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Pages(pub u64);
-
-impl Pages {
-    pub const NONE: Pages = Pages(0);
-    pub const ALL: Pages = Pages(u64::MAX);
-
-    /// Adds the page of the byte `at`.
-    #[must_use]
-    pub fn with(self, at: usize) -> Pages {
-        Pages(self.0 | (1 << (at / PAGE % 64)))
-    }
-
-    fn has(self, at: usize) -> bool {
-        self.with(at) == self
-    }
+    /// `cpuid`, and what goes along.
+    Cpuid(cpuid::Moved),
 }
 
 /// Finds the first site whose instruction lies at or behind `from`; of calls only those whose number `is_hot`.
-pub fn find(text: &[u8], from: usize, is_hot: fn(u64) -> bool) -> Option<(usize, Known)> {
-    find_in(text, Pages::ALL, from, is_hot)
-}
-
-/// The same in some pages only, and in a few bytes behind each.
-pub fn find_in(
-    text: &[u8],
-    pages: Pages,
-    mut from: usize,
-    is_hot: fn(u64) -> bool,
-) -> Option<(usize, Known)> {
+pub fn find(text: &[u8], mut from: usize, is_hot: fn(u64) -> bool) -> Option<(usize, Known)> {
+    let site = |at: usize| match known(text, at, is_hot)? {
+        Known::Cpuid(moved) if moved.may_be_entered(text, at) => None,
+        known => Some((at, known)),
+    };
     while from < text.len() {
-        if !pages.has(from) {
-            from = (from + 1).next_multiple_of(PAGE);
-            continue;
-        }
         let chunk = text[from..].first_chunk();
         let end = text.len().min(from + CHUNK);
         let mut escapes = (from..end).filter(|at| text[*at] == ESCAPE);
         if chunk.is_none_or(holds)
-            && let Some(found) = escapes.find_map(|at| Some((at, known(text, at, is_hot)?)))
+            && let Some(found) = escapes.find_map(site)
         {
             return Some(found);
         }
@@ -95,10 +65,11 @@ fn holds(chunk: &[u8; CHUNK + 1]) -> bool {
     found != 0
 }
 
-fn known(text: &[u8], at: usize, is_hot: fn(u64) -> bool) -> Option<Known> {
-    let (before, from) = text.split_at(at);
+/// What is at a place where [`find`] has found a site in the same text; it is not looked for branches again.
+pub fn known(text: &[u8], at: usize, is_hot: fn(u64) -> bool) -> Option<Known> {
+    let (before, from) = text.split_at_checked(at)?;
     if from.starts_with(&CPUID) {
-        return cpuid::lead(text, at).map(Known::Cpuid);
+        return cpuid::moved(text, at).map(Known::Cpuid);
     }
     let after = from.strip_prefix(&SYSCALL)?;
     if let Some(number) = loaded_by(before) {
@@ -113,6 +84,8 @@ fn known(text: &[u8], at: usize, is_hot: fn(u64) -> bool) -> Option<Known> {
 mod tests {
     use super::*;
     use std::vec::Vec;
+
+    const LED: Known = Known::Cpuid(cpuid::Moved { before: 5, behind: 0 });
 
     /// Hot are the numbers below 10.
     fn all(text: &[u8]) -> Vec<(usize, Known)> {
@@ -130,23 +103,16 @@ mod tests {
         for shift in 0..200 {
             let mut text = std::vec![0x90; shift + 3];
             text.extend([0xb8, 1, 0, 0, 0, 0x0f, 0x05, 0x90, 0xb8, 7, 0, 0, 0x80, 0x0f, 0xa2]);
-            let (call, cpuid) = (Known::Call(Form::Loaded(1)), Known::Cpuid(5));
-            assert_eq!(all(&text), [(shift + 8, call), (shift + 16, cpuid)], "{shift}");
+            let call = Known::Call(Form::Loaded(1));
+            assert_eq!(all(&text), [(shift + 8, call), (shift + 16, LED)], "{shift}");
         }
     }
 
     #[test]
-    fn only_the_pages_that_are_named_are_searched() {
-        // Two lie across the ends of their pages.
-        let calls = [100, 2 * PAGE, 5 * PAGE - 1, 70 * PAGE + 100];
-        let mut text = std::vec![0x90; 71 * PAGE];
-        for call in calls {
-            text[call - 5..call + 2].copy_from_slice(&[0xb8, 1, 0, 0, 0, 0x0f, 0x05]);
-        }
-        for call in calls {
-            let next = |from| find_in(&text, Pages::NONE.with(call), from, |_| true).map(|it| it.0);
-            assert_eq!([next(0), next(call + 2)], [Some(call), None]);
-        }
+    fn a_place_that_is_named_has_to_have_its_site() {
+        let text = [0x90, 0x90, 0x90, 0xb8, 1, 0, 0, 0, 0x0f, 0x05];
+        let sites: Vec<_> = (0..20).filter(|at| known(&text, *at, |_| true).is_some()).collect();
+        assert_eq!(sites, [8]);
     }
 
     #[test]
@@ -176,6 +142,6 @@ mod tests {
         assert_eq!(behind_nops(&[&[0xb8, 1, 0, 0, 0, 0x31, 0xc9], &SYSCALL]), []);
         assert!(all(&[0x0f]).is_empty() && all(&[]).is_empty());
         // jbe +0x43; mov eax, 7; cpuid
-        assert_eq!(all(&[0x90, 0x76, 0x43, 0xb8, 7, 0, 0, 0, 0x0f, 0xa2]), [(8, Known::Cpuid(5))]);
+        assert_eq!(all(&[0x90, 0x76, 0x43, 0xb8, 7, 0, 0, 0, 0x0f, 0xa2]), [(8, LED)]);
     }
 }

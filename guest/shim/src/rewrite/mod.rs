@@ -21,12 +21,11 @@ use crate::guest::{self, GuestAddr};
 use crate::host;
 use crate::process::Lock;
 use crate::thread::Thread;
-use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use dunix_guest_abi::doorbell::LinkerHint;
+use core::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use dunix_guest_abi::doorbell::{LINKER_HINT_WORDS, LinkerHint};
 use dunix_guest_abi::layout;
 use dunix_guest_abi::settings::ASK_DENIES_WRITE_EXECUTE;
 use dunix_guest_abi::slot::target;
-use dunix_shim_core::rewrite::known::Pages;
 use dunix_shim_core::rewrite::{CALL_BYTES, LOAD_BYTES, SLOT_BYTES, Site, TAIL_AT, TRAP_AT};
 use dunix_shim_core::signal::SIGILL;
 use patch::Trapped;
@@ -68,30 +67,38 @@ pub(crate) fn expect_threads() {
 /// # Safety
 /// The segment is mapped privately, readable and writable, and nobody executes it yet.
 pub(crate) unsafe fn linker(start: u64, bytes: u64) {
+    let text = start..start + bytes;
     // Under the second filter more calls are hot.
-    let key = bytes * 2 + u64::from(crate::filter::is_wide());
-    let [hinted, pages] = hint();
-    let pages = if hinted == key { Pages(pages) } else { Pages::ALL };
+    let key = host::uint_arg(bytes * 2 + u64::from(crate::filter::is_wide()));
+    let [hinted, sites @ ..] = &HINT;
+    if hinted.swap(key, Ordering::Relaxed) != key {
+        // SAFETY: forwarded from the caller.
+        let mut found = patch::search_linker(unsafe { patch::bytes_of(&text) });
+        for site in sites {
+            site.store(found.next().map_or(0, |at| host::uint_arg(at as u64)), Ordering::Relaxed);
+        }
+    }
+    let sites = sites.iter().map(|site| site.load(Ordering::Relaxed) as usize);
     LOCK.acquire();
     // SAFETY: forwarded from the caller. What is not rewritten traps, or asks the processor.
-    if let Ok(found) = unsafe { patch::rewrite_linker(start..start + bytes, pages) } {
+    if unsafe { patch::rewrite_linker(text, sites.filter(|at| *at != 0)) } != Ok(true) {
         // Another linker's hint would keep all later images from finding the rest.
-        let is_complete = pages == Pages::ALL || pages == found;
-        note_hint(if is_complete { [key, found.0] } else { [0; _] });
+        hinted.store(0, Ordering::Relaxed);
     }
     LOCK.release();
 }
 
-/// What tells the last linker from others, and its pages that have sites. Most programs have the same as the one that executes them.
-static HINT: [AtomicU64; 2] = [const { AtomicU64::new(0) }; _];
+/// What tells the last linker from others, and where its first sites are, then zeros. Most programs have the same as the one that executes them.
+#[unsafe(link_section = ".bss.steady")]
+static HINT: [AtomicU32; LINKER_HINT_WORDS] = [const { AtomicU32::new(0) }; _];
 
 pub(crate) fn hint() -> LinkerHint {
     HINT.each_ref().map(|word| word.load(Ordering::Relaxed))
 }
 
 /// Only while an image starts.
-pub(crate) fn note_hint(hint: LinkerHint) {
-    HINT.iter().zip(hint).for_each(|(word, value)| word.store(value, Ordering::Relaxed));
+pub(crate) fn note_hint(hint: &LinkerHint) {
+    HINT.iter().zip(hint).for_each(|(word, value)| word.store(*value, Ordering::Relaxed));
 }
 
 /// Counts a trap; rewrites the site if its page is hot. The context then goes on behind the jump.

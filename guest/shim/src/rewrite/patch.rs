@@ -17,7 +17,7 @@ use crate::process::has_daemon;
 use crate::thread::Thread;
 use core::ops::Range;
 use core::sync::atomic::{AtomicU8, AtomicU64, Ordering};
-use dunix_shim_core::rewrite::known::{self, Known, Pages};
+use dunix_shim_core::rewrite::known::{self, Known};
 use dunix_shim_core::rewrite::{
     CALL_BYTES, Form, INVALID, JUMP_BYTES, Jump, Slot, choose, cpuid, jump, stub,
 };
@@ -96,44 +96,55 @@ impl Trapped {
     }
 }
 
-/// Rewrites what is known in a dynamic linker's text, under the lock: those of `pages` that have more than one site, which pay for their copy.
-/// Returns these.
+/// Finds what is known in those pages of a dynamic linker's text that have more than one site, which pay for their copy. Yields
+/// each site's distance from the text's start.
+pub(super) fn search_linker(text: &[u8]) -> impl Iterator<Item = usize> {
+    let find = |from| known::find(text, from, is_hot).map(|(at, _)| at);
+    let page = |at: usize| (text.as_ptr() as u64 + at as u64) / PAGE;
+    let mut sites = core::iter::successors(find(0), move |at| find(at + 1)).peekable();
+    let mut last = None;
+    core::iter::from_fn(move || {
+        loop {
+            let site = sites.next()?;
+            let neighbours = [last.replace(site), sites.peek().copied()];
+            if neighbours.into_iter().flatten().any(|other| page(other) == page(site)) {
+                return Some(site);
+            }
+        }
+    })
+}
+
+/// Rewrites such sites, under the lock; returns whether all of them are there.
 ///
 /// # Safety
 /// The text is mapped privately, readable and writable, and nobody executes it yet.
-pub(super) unsafe fn rewrite_linker(text: Range<u64>, pages: Pages) -> Result<Pages, Errno> {
-    let mut found = Pages::NONE;
+pub(super) unsafe fn rewrite_linker(
+    text: Range<u64>,
+    sites: impl DoubleEndedIterator<Item = usize>,
+) -> Result<bool, Errno> {
     let mut slots = Writer::beside_linker()?;
-    let page = |(call, _): (u64, Known)| call / PAGE;
-    // SAFETY: forwarded from the caller.
-    unsafe {
-        let (mut last, mut next) = (None, next_known(text.clone(), pages, text.start));
-        while let Some(site @ (call, known)) = next {
-            next = next_known(text.clone(), pages, call + CALL_BYTES);
-            if [last, next.map(page)].contains(&Some(page(site))) {
-                found = found.with(host::to_usize(call - text.start));
-                match known {
-                    Known::Call(form) => rewrite_call(&mut slots, call, form),
-                    Known::Cpuid(lead) if has_daemon() => rewrite_cpuid(&mut slots, call, lead),
-                    Known::Cpuid(_) => {}
-                }
+    let mut are_there = true;
+    // A site is known by what lies before it, which is still as it was found in this order.
+    for at in sites.rev() {
+        let call = text.start + at as u64;
+        // SAFETY: forwarded from the caller.
+        unsafe {
+            match known::known(bytes_of(&text), at, is_hot) {
+                Some(Known::Call(form)) => rewrite_call(&mut slots, call, form),
+                Some(Known::Cpuid(moved)) if has_daemon() => rewrite_cpuid(&mut slots, call, moved),
+                Some(Known::Cpuid(_)) => {}
+                None => are_there = false,
             }
-            last = Some(page(site));
         }
     }
-    Ok(found)
+    Ok(are_there)
 }
 
-/// The first site in some pages of a text at or behind `from`.
-///
 /// # Safety
-/// The text is readable.
-unsafe fn next_known(text: Range<u64>, pages: Pages, from: u64) -> Option<(u64, Known)> {
-    let bytes = host::to_usize(text.end - text.start);
-    // SAFETY: forwarded from the caller; nothing is written while the slice lives.
-    let bytes = unsafe { core::slice::from_raw_parts(text.start as *const u8, bytes) };
-    let (at, known) = known::find_in(bytes, pages, host::to_usize(from - text.start), is_hot)?;
-    Some((text.start + at as u64, known))
+/// The text is readable, and not written while the slice lives.
+pub(super) unsafe fn bytes_of<'a>(text: &Range<u64>) -> &'a [u8] {
+    // SAFETY: forwarded from the caller.
+    unsafe { core::slice::from_raw_parts(text.start as _, host::to_usize(text.end - text.start)) }
 }
 
 /// Rewrites the known calls of a text, as far as there are slots.
@@ -141,11 +152,12 @@ unsafe fn next_known(text: Range<u64>, pages: Pages, from: u64) -> Option<(u64, 
 /// # Safety
 /// The text is readable and writable, and nobody else runs.
 unsafe fn rewrite_known(slots: &mut Writer, text: Range<u64>) {
-    let mut from = text.start;
+    let mut from = 0;
     // SAFETY: forwarded from the caller.
     unsafe {
-        while let Some((call, known)) = next_known(text.clone(), Pages::ALL, from) {
-            from = call + CALL_BYTES;
+        while let Some((at, known)) = known::find(bytes_of(&text), from, is_hot) {
+            from = at + 1;
+            let call = text.start + at as u64;
             if let Known::Call(form) = known
                 && !super::is_call(call)
             {
@@ -168,14 +180,14 @@ unsafe fn rewrite_call(slots: &mut Writer, call: u64, form: Form) {
 
 /// # Safety
 /// As for [`rewrite_call`].
-unsafe fn rewrite_cpuid(slots: &mut Writer, call: u64, lead: usize) {
-    let start = call - lead as u64;
-    // Its jump lies as that of a load at the lead's start would.
+unsafe fn rewrite_cpuid(slots: &mut Writer, call: u64, moved: cpuid::Moved) {
+    let start = call - moved.before as u64;
+    // Its jump lies as that of a load at the site's start would.
     let place = (Form::Loaded(0), start + JUMP_BYTES);
     // SAFETY: the instructions by which it is known; the rest is forwarded.
     unsafe {
-        let code = || core::slice::from_raw_parts(start as _, lead);
-        divert(slots, place, |slot| cpuid::stub(code(), call, slot, routine()));
+        let code = || core::slice::from_raw_parts(start as _, moved.bytes());
+        divert(slots, place, |slot| cpuid::stub(moved, code(), start, slot, routine()));
     }
 }
 
