@@ -10,8 +10,8 @@
 //! call. So no handler waits for a lock that its own thread holds.
 
 use crate::arch::fast::{
-    self, CLASS_PID, CLASS_POLL, CLASS_QUICK, CLASS_RECEIVE, CLASS_TID, CLASS_TRANSFER, CLASS_TRAP,
-    Frame,
+    self, CLASS_FLAGS, CLASS_PID, CLASS_POLL, CLASS_QUICK, CLASS_RECEIVE, CLASS_TID,
+    CLASS_TRANSFER, CLASS_TRAP, CLASS_UNTIMED, Frame,
 };
 use crate::arch::frame::{Context, SigInfo};
 use crate::arch::gadget::{self, NOT_BEGUN};
@@ -51,8 +51,9 @@ impl From<Result<u64, Errno>> for Quick {
 /// How a call begins while the fast path is open.
 const fn class(number: u64) -> u8 {
     match number {
-        nr::READ | nr::WRITE | nr::READV | nr::WRITEV | nr::LSEEK => CLASS_TRANSFER,
-        nr::PREAD64 | nr::PWRITE64 | nr::EPOLL_WAIT => CLASS_TRANSFER,
+        nr::READ | nr::WRITE | nr::READV | nr::WRITEV | nr::EPOLL_WAIT => CLASS_TRANSFER,
+        nr::LSEEK | nr::PREAD64 | nr::PWRITE64 => CLASS_UNTIMED,
+        nr::FCNTL => CLASS_FLAGS,
         nr::POLL => CLASS_POLL,
         nr::RECVFROM => CLASS_RECEIVE,
         nr::GETPID => CLASS_PID,
@@ -145,15 +146,13 @@ pub(crate) fn time_of(ticks: u64) -> Time {
 /// Called by the machine code with the guest's registers; says in `frame` and thread how it goes on.
 pub(crate) extern "C" fn quick(frame: &mut Frame) {
     let thread = Thread::current();
-    let r = &frame.regs;
-    let (number, args) =
-        (u64::from(host::uint_arg(r.rax)), [r.rdi, r.rsi, r.rdx, r.r10, r.r8, r.r9]);
+    let number = u64::from(host::uint_arg(frame.regs.rax));
     let tail = thread.pass_return.get();
     thread.fast_result.set(None);
     passed::forget_wait(thread);
-    let decision = match calls::quick::rule(number) {
+    let decision = match calls::quick::rule_of(number) {
         Some(rule) if IS_ON.load(Ordering::Relaxed) && !is_traced(thread) => {
-            rule(thread, number, args)
+            rule(thread, number, frame.args)
         }
         _ => Quick::Trap,
     };

@@ -13,6 +13,7 @@ use crate::children::Children;
 use crate::host;
 use crate::record_fds::RecordFds;
 use crate::remote_fds::{High, RemoteFds};
+use crate::thread::Thread;
 use core::cell::UnsafeCell;
 use core::ffi::CStr;
 use core::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -64,6 +65,8 @@ impl Lock {
 }
 
 /// One bit for each of the descriptors 0..1024. `IS_SPECIAL`: calls on these are not as plain as the fast path takes calls for.
+///
+/// A process of one thread changes them without locking the bus, which would cost a tenth of a close(2).
 pub(crate) struct Descriptors<const IS_SPECIAL: bool = false> {
     words: [AtomicU64; REMOTE_FD_WORDS],
 }
@@ -87,7 +90,10 @@ impl<const IS_SPECIAL: bool> Descriptors<IS_SPECIAL> {
             if IS_SPECIAL {
                 fast::note_special(fd);
             }
-            word.fetch_or(bit, Ordering::Relaxed);
+            match Thread::is_only() {
+                true => word.store(word.load(Ordering::Relaxed) | bit, Ordering::Relaxed),
+                false => drop(word.fetch_or(bit, Ordering::Relaxed)),
+            }
         }
     }
 
@@ -100,10 +106,15 @@ impl<const IS_SPECIAL: bool> Descriptors<IS_SPECIAL> {
 
     /// Removes `fd` and tells whether it was there.
     pub(crate) fn remove(&self, fd: i32) -> bool {
-        self.has(fd)
-            && self
-                .word(fd)
-                .is_some_and(|(word, bit)| word.fetch_and(!bit, Ordering::Relaxed) & bit != 0)
+        let Some((word, bit)) = self.word(fd) else { return false };
+        let mut before = word.load(Ordering::Relaxed);
+        if before & bit != 0 {
+            match Thread::is_only() {
+                true => word.store(before & !bit, Ordering::Relaxed),
+                false => before = word.fetch_and(!bit, Ordering::Relaxed),
+            }
+        }
+        before & bit != 0
     }
 
     pub(crate) fn words(&self) -> [u64; REMOTE_FD_WORDS] {

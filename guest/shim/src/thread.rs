@@ -136,6 +136,8 @@ const REGISTERS_AT: usize = core::mem::offset_of!(Thread, traced_registers);
 const _: () = assert!(REGISTERS_AT as u64 == layout::THREAD_REGISTERS);
 
 static SHARES_FILES: AtomicBool = AtomicBool::new(false);
+/// A second thread has been made in this address space.
+static HAS_THREADS: AtomicBool = AtomicBool::new(false);
 
 /// A bit for each of 64 slots.
 struct Bits {
@@ -412,6 +414,16 @@ impl Thread {
                 word.store(own, Ordering::Relaxed);
             }
         }
+    }
+
+    /// Before a thread is made that shares its process's state.
+    pub(crate) fn expect_others() {
+        HAS_THREADS.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether nobody but the caller can change the state of its process; `false` may be wrong.
+    pub(crate) fn is_only() -> bool {
+        !HAS_THREADS.load(Ordering::Relaxed)
     }
 
     /// Whether nobody else uses its table of descriptors.

@@ -136,18 +136,11 @@ pub fn stub(form: Form, call: u64, slot: u64, from: &[u8], entry: u32) -> Option
     out.at = FORM_AT;
     out.put(&[u8::from(matches!(form, Form::Loaded(_))), moved]);
     out.at = usize::try_from(TAIL_AT).ok()?;
-    match form {
-        Form::Followed(length) => {
-            out.put(from.get(2..2 + usize::from(length))?);
-            let behind = call + CALL_BYTES + u64::from(length);
-            out.put(&near_jump(slot + out.at as u64 + JUMP_BYTES, behind)?);
-        }
-        Form::Loaded(_) => {
-            // jmp [rip + 0]
-            out.put(&[0xff, 0x25, 0, 0, 0, 0]);
-            out.put(&(call + CALL_BYTES).to_le_bytes());
-        }
+    if moved != 0 {
+        out.put(from.get(2..2 + usize::from(moved))?);
     }
+    let behind = call + CALL_BYTES + u64::from(moved);
+    out.put(&near_jump(slot + out.at as u64 + JUMP_BYTES, behind)?);
     debug_assert!(out.at <= CALL_AT);
     out.at = CALL_AT;
     out.put(&call.to_le_bytes());

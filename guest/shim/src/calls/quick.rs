@@ -2,7 +2,6 @@
 //!
 //! Each answer is that of [`super::dispatch`], or [`Quick::Trap`], which asks it.
 
-use super::Answer;
 use super::fs::{entries, fifo, path, recalled, removed, stale, status, tmpfile, truncate};
 use super::io::{descriptor, epoll, terminal};
 use super::locks::{lease, record_lock};
@@ -37,6 +36,20 @@ const TIOCGWINSZ: u32 = 0x5413;
 type Rule = fn(&Thread, u64, [u64; 6]) -> Quick;
 
 /// The rule for calls of a number. Those without one always trap.
+pub(crate) fn rule_of(number: u64) -> Option<Rule> {
+    /// A match would be one more indirect jump, which is foreseen badly behind a system call.
+    static RULES: [Option<Rule>; fast::CLASSES] = {
+        let (mut rules, mut number) = ([None; _], 0);
+        while number < fast::CLASSES {
+            rules[number] = rule(number as u64);
+            number += 1;
+        }
+        rules
+    };
+    RULES.get(host::to_usize(number)).map_or_else(|| rule(number), |rule| *rule)
+}
+
+/// The same, for tables that are worked out before any program starts.
 pub(crate) const fn rule(number: u64) -> Option<Rule> {
     Some(match number {
         nr::RT_SIGACTION => |thread, _, args| rt_sigaction(thread, args),
@@ -320,10 +333,7 @@ fn duplicate(thread: &Thread, number: u64, args: [u64; 6]) -> Quick {
     if replaces || remote.has(host::int_arg(args[0])) {
         return Quick::Trap;
     }
-    match descriptor::try_handle(thread, number, args) {
-        Some(Answer::Return(result)) => Quick::Return(result),
-        _ => Quick::Trap,
-    }
+    descriptor::duplicate(thread.process(), number, args).into()
 }
 
 /// ioctl(2). Shells and interpreters ask of each file whether it is a terminal, which the kernel would ask the daemon.

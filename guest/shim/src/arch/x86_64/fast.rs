@@ -4,6 +4,7 @@
 //! stub (rcx = tail) -> dunix_fast: by number
 //!    own numbers         answered                                    -> tail
 //!    read, poll ...      plain descriptors: time noted               -> pass-on stub -> tail
+//!    lseek, pread ...    plain descriptors                           -> pass-on stub -> tail
 //!    other hot calls     registers saved on the shim's stack, quick  -> tail | pass-on stub | trap
 //!    all others                                                      -> the slot's trap (SIGSYS)
 //! ```
@@ -19,29 +20,36 @@ use core::arch::{asm, global_asm};
 use core::mem::offset_of;
 use core::sync::atomic::{AtomicU8, Ordering};
 use dunix_guest_abi::arena::{SLOT_BACKGROUND, SLOT_PARK, SLOT_TRACED};
+use dunix_shim_core::fcntl;
 use dunix_shim_core::rewrite::TRAP_FROM_TAIL;
 
 /// Registers of the guest during Rust code.
 #[repr(C, align(16))]
 pub(crate) struct Frame {
     vectors: [[u64; 2]; 16],
+    /// The call's, stored by the pair: the compiler copies them so, and a load that spans two stores waits for both.
+    pub(crate) args: [u64; 6],
     pub(crate) regs: Registers,
 }
 
 /// Calls that are traps: what no other class names, and everything while the fast path is off.
 pub(crate) const CLASS_TRAP: u8 = 0;
-/// read(2) and kin, passed on if the descriptor is plain.
-pub(crate) const CLASS_TRANSFER: u8 = 1;
 /// Calls that [`crate::fast::quick`] looks at.
-pub(crate) const CLASS_QUICK: u8 = 2;
+pub(crate) const CLASS_QUICK: u8 = 1;
+/// read(2) and kin, passed on if the descriptor is plain.
+pub(crate) const CLASS_TRANSFER: u8 = 2;
 /// poll(2), passed on if all descriptors are plain.
 pub(crate) const CLASS_POLL: u8 = 3;
-/// getpid(2).
-pub(crate) const CLASS_PID: u8 = 4;
-/// gettid(2).
-pub(crate) const CLASS_TID: u8 = 5;
+/// lseek(2) and kin: as [`CLASS_TRANSFER`], but no object limits their time, so that is not noted.
+pub(crate) const CLASS_UNTIMED: u8 = 4;
+/// fcntl(2): [`CLASS_UNTIMED`] for `F_GETFD`, `F_SETFD` and `F_GETFL`, else [`CLASS_QUICK`].
+pub(crate) const CLASS_FLAGS: u8 = 5;
 /// recvfrom(2): [`CLASS_QUICK`] with `MSG_ERRQUEUE`, else [`CLASS_TRANSFER`].
 pub(crate) const CLASS_RECEIVE: u8 = 6;
+/// getpid(2).
+pub(crate) const CLASS_PID: u8 = 7;
+/// gettid(2).
+pub(crate) const CLASS_TID: u8 = 8;
 
 /// Numbers that have a class of their own; greater ones are [`CLASS_QUICK`].
 pub(crate) const CLASSES: usize = 256;
@@ -79,6 +87,31 @@ pub(crate) const TRAPPED_NUMBER: u64 = dunix_shim_core::nr::RT_SIGRETURN;
 // The machine code looks at one byte of the slot's flags.
 const _: () = assert!((SLOT_BACKGROUND | SLOT_PARK | SLOT_TRACED).ilog2() < u8::BITS);
 
+/// Goes to Rust code if the descriptor in edi is or was special; else on at the label 3, with which it ends.
+macro_rules! unless_plain_descriptor {
+    () => {
+        "movzx ecx, byte ptr [rip + {has_special}]
+        jrcxz 3f
+        movzx ecx, di
+        lea r11, [rip + dunix_fast_special]
+        movzx ecx, byte ptr [r11 + rcx]
+        jrcxz 3f
+        jmp dunix_fast_save
+        3:"
+    };
+}
+
+/// Goes to Rust code if the process is in the background, to park, or traced.
+macro_rules! unless_plain_process {
+    () => {
+        "mov r11, gs:[{slot_flags}]
+        movzx ecx, byte ptr [r11]
+        jrcxz 4f
+        jmp dunix_fast_save
+        4:"
+    };
+}
+
 global_asm!(
     ".pushsection .text.fast,\"ax\",@progbits",
     ".balign 64",
@@ -99,53 +132,23 @@ global_asm!(
     // The classes in their order. An indirect jump is foreseen badly behind a system call.
     "jrcxz dunix_fast_trap",
     "lea ecx, [rcx - 1]",
-    "jrcxz dunix_fast_transfer",
-    "lea ecx, [rcx - 1]",
     "jrcxz dunix_fast_other",
     "lea ecx, [rcx - 1]",
+    "jrcxz dunix_fast_transfer",
+    "lea ecx, [rcx - 1]",
     "jrcxz dunix_fast_poll",
-    "lea ecx, [rcx - 1]",
-    "jrcxz dunix_fast_pid",
-    "lea ecx, [rcx - 1]",
-    "jrcxz dunix_fast_tid",
-    "jmp dunix_fast_receive",
+    "jmp dunix_fast_further",
     "dunix_fast_trap:",
     "mov rcx, gs:[{ret}]",
     "lea rcx, [rcx + {trap}]",
     "jmp rcx",
-    "dunix_fast_pid:",
-    "mov rcx, gs:[{process}]",
-    "mov eax, [rcx + {pid}]",
-    "jmp qword ptr gs:[{ret}]",
-    "dunix_fast_tid:",
-    "mov eax, gs:[{tid}]",
-    "jmp qword ptr gs:[{ret}]",
-    "dunix_fast_receive:",
-    // Bit 13 of the fourth argument, `MSG_ERRQUEUE`, by instructions that leave the flags alone.
-    "lea ecx, [r10 * 4]",
-    "movzx ecx, ch",
-    "lea ecx, [rcx + rcx]",
-    "movzx ecx, ch",
-    "jrcxz dunix_fast_transfer",
-    "jmp dunix_fast_save",
     "dunix_fast_poll:",
     "movzx ecx, byte ptr [rip + {has_special}]",
     "jrcxz 3f",
     "jmp dunix_fast_save",
     "dunix_fast_transfer:",
-    "movzx ecx, byte ptr [rip + {has_special}]",
-    "jrcxz 3f",
-    "movzx ecx, di",
-    "lea r11, [rip + dunix_fast_special]",
-    "movzx ecx, byte ptr [r11 + rcx]",
-    "jrcxz 3f",
-    "jmp dunix_fast_save",
-    "3:",
-    "mov r11, gs:[{slot_flags}]",
-    "movzx ecx, byte ptr [r11]",
-    "jrcxz 4f",
-    "jmp dunix_fast_save",
-    "4:",
+    unless_plain_descriptor!(),
+    unless_plain_process!(),
     "mov gs:[{rdx}], rdx",
     ".globl dunix_fast_tsc",
     "dunix_fast_tsc:",
@@ -158,6 +161,45 @@ global_asm!(
     ".globl dunix_fast_tsc_end",
     "dunix_fast_tsc_end:",
     "jmp dunix_pass_call",
+    "dunix_fast_further:",
+    "lea ecx, [rcx - 1]",
+    "jrcxz dunix_fast_untimed",
+    "lea ecx, [rcx - 1]",
+    "jrcxz dunix_fast_flags",
+    "jmp dunix_fast_last",
+    "dunix_fast_flags:",
+    "lea ecx, [rsi - {get_fd}]",
+    "jrcxz dunix_fast_untimed",
+    "lea ecx, [rsi - {set_fd}]",
+    "jrcxz dunix_fast_untimed",
+    "lea ecx, [rsi - {get_fl}]",
+    "jrcxz dunix_fast_untimed",
+    "jmp dunix_fast_save",
+    "dunix_fast_untimed:",
+    unless_plain_descriptor!(),
+    unless_plain_process!(),
+    "jmp dunix_pass_call",
+    "dunix_fast_last:",
+    "lea ecx, [rcx - 1]",
+    "jrcxz dunix_fast_receive",
+    "lea ecx, [rcx - 1]",
+    "jrcxz dunix_fast_pid",
+    "mov eax, gs:[{tid}]",
+    "jmp qword ptr gs:[{ret}]",
+    "dunix_fast_pid:",
+    "mov rcx, gs:[{process}]",
+    "mov eax, [rcx + {pid}]",
+    "jmp qword ptr gs:[{ret}]",
+    "dunix_fast_receive:",
+    // Bit 13 of the fourth argument, `MSG_ERRQUEUE`, by instructions that leave the flags alone.
+    "lea ecx, [r10 * 4]",
+    "movzx ecx, ch",
+    "lea ecx, [rcx + rcx]",
+    "movzx ecx, ch",
+    "jrcxz 2f",
+    "jmp dunix_fast_save",
+    "2:",
+    "jmp dunix_fast_transfer",
     ".balign 16",
     "dunix_fast_save:",
     "mov gs:[{guest_rsp}], rsp",
@@ -201,6 +243,18 @@ global_asm!(
     "mov byte ptr gs:[{is_open}], 1",
     ".globl dunix_fast_rust",
     "dunix_fast_rust:",
+    "movq xmm0, rdi",
+    "movq xmm1, rsi",
+    "movq xmm2, rdx",
+    "movq xmm3, r10",
+    "movq xmm4, r8",
+    "movq xmm5, r9",
+    "punpcklqdq xmm0, xmm1",
+    "punpcklqdq xmm2, xmm3",
+    "punpcklqdq xmm4, xmm5",
+    "movaps [rsp + {args}], xmm0",
+    "movaps [rsp + {args} + 16], xmm2",
+    "movaps [rsp + {args} + 32], xmm4",
     "mov rdi, rsp",
     "call {quick}",
     "movaps xmm0, [rsp]",
@@ -293,6 +347,10 @@ global_asm!(
     trap = const TRAP_FROM_TAIL,
     trapped = const TRAPPED_NUMBER,
     not_begun = const NOT_BEGUN,
+    get_fd = const fcntl::F_GETFD,
+    set_fd = const fcntl::F_SETFD,
+    get_fl = const fcntl::F_GETFL,
+    args = const offset_of!(Frame, args),
     has_special = sym HAS_SPECIAL,
     quick = sym crate::fast::quick,
     r8 = const offset_of!(Frame, regs) + offset_of!(Registers, r8),
@@ -332,7 +390,7 @@ pub(crate) fn set_classes(classes: &[u8; CLASSES]) {
 pub(crate) fn look_at_seeks() {
     let class = &dunix_fast_classes[crate::host::to_usize(dunix_shim_core::nr::LSEEK)];
     let _ =
-        class.compare_exchange(CLASS_TRANSFER, CLASS_QUICK, Ordering::Relaxed, Ordering::Relaxed);
+        class.compare_exchange(CLASS_UNTIMED, CLASS_QUICK, Ordering::Relaxed, Ordering::Relaxed);
 }
 
 /// From now on calls on the descriptor are looked at.

@@ -77,6 +77,14 @@ fn path_argument(number: u64, args: [u64; 6]) -> Option<(usize, bool)> {
     }
 }
 
+/// The first bytes of a path. A whole word is copied sooner, where there is one.
+fn start_of(path: GuestAddr) -> Result<[u8; 6], Errno> {
+    match guest::read::<u64>(path).map(u64::to_ne_bytes) {
+        Ok([start @ .., _, _]) => Ok(start),
+        Err(_) => guest::read(path),
+    }
+}
+
 /// Handles a call if it takes a path that needs care.
 pub(crate) fn try_handle(
     thread: &Thread,
@@ -86,7 +94,7 @@ pub(crate) fn try_handle(
 ) -> Option<Answer> {
     let (at, _) = path_argument(number, args)?;
     // Most paths are neither below /proc nor the terminal: a look at the first bytes tells.
-    match guest::read::<[u8; 6]>(GuestAddr(args[at])) {
+    match start_of(GuestAddr(args[at])) {
         Ok(start) if proc_path::may_begin_proc(start) => {}
         Ok(start) if start.starts_with(b"/dev/") && has_daemon() => {}
         Ok(start) => {
@@ -355,7 +363,7 @@ fn refuses_links(args: [u64; 6]) -> bool {
 /// Whether a call's path is neither below `/proc` nor a device: [`try_handle`] would pass it on.
 pub(crate) fn is_plain(number: u64, args: [u64; 6]) -> bool {
     let Some((at, _)) = path_argument(number, args) else { return false };
-    match guest::read::<[u8; 6]>(GuestAddr(args[at])) {
+    match start_of(GuestAddr(args[at])) {
         Ok(start) => {
             !proc_path::may_begin_proc(start)
                 && !start.starts_with(b"/dev/")

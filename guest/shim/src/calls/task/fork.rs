@@ -456,6 +456,7 @@ fn wake(word: &core::sync::atomic::AtomicU32) {
 /// A thread of the same process.
 fn new_thread(parent: &Thread, context: &Context, wanted: &Wanted) -> Result<u64, Errno> {
     if !parent.process().others.are_any() {
+        Thread::expect_others();
         rewrite::expect_threads();
     }
     let child = Thread::allocate(parent.process())?;
