@@ -12,6 +12,8 @@ use crate::shown::{Event, Kind, Shown, View};
 
 /// futex(2): how a parent waits for the child of its vfork(2).
 const NR_FUTEX: u64 = 202;
+/// rt_sigprocmask(2): how the shim lets the guest's signals in for a call, and shuts them out again.
+const NR_RT_SIGPROCMASK: u64 = 14;
 /// execve(2).
 const NR_EXECVE: u64 = 59;
 /// Raised by the filter.
@@ -374,10 +376,9 @@ impl Tracee {
 
     fn shim_calls(&mut self, number: u64, place: Place) -> Act {
         self.is_inside = true;
-        // The call may wait for ever. That of the stub is ended by the kernel, which is asked again.
-        let is_due = place != Place::Shim && core::mem::take(&mut self.owed.interrupt);
-        if is_due && place == Place::Gadget {
-            return self.show_interruption(View::Caught);
+        // The call may wait for ever. The kernel is asked again, and ends it: only then can the tracer set registers.
+        if place != Place::Shim && number != NR_RT_SIGPROCMASK {
+            self.owed.interrupt = false;
         }
         if let Some(number) = self.kept_until_call(place) {
             self.inject = number;
@@ -478,13 +479,9 @@ impl Tracee {
             return self.run();
         }
         self.is_inside = place != Place::Guest;
-        self.show_interruption(if self.is_inside { View::Caught } else { View::Direct })
-    }
-
-    fn show_interruption(&mut self, view: View) -> Act {
         self.is_interrupted = false;
         let kind = if self.is_seized { Kind::Event(Event::Stop) } else { Kind::Attached };
-        self.show_in(kind, view)
+        self.show_in(kind, if self.is_inside { View::Caught } else { View::Direct })
     }
 
     /// The next of what is owed at an arrival, which ends a step if there was one.

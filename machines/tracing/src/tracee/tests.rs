@@ -206,7 +206,13 @@ fn an_interruption_waits_until_the_shim_holds_nothing() {
         tracee.handle(Stop::Interrupted { place: SHIM, number: 0 }),
         Act::Run(How::ToCall, 0)
     );
-    let act = tracee.handle(entry(7, Place::Gadget));
+    for stop in [entry(NR_RT_SIGPROCMASK, Place::Gadget), exit(Place::Gadget)] {
+        assert_eq!(tracee.handle(stop), Act::Run(How::ToCall, 0));
+        assert!(!tracee.wants_interruption());
+    }
+    assert_eq!(tracee.handle(entry(7, Place::Gadget)), Act::Run(How::Continue, 0));
+    assert!(tracee.wants_interruption());
+    let act = tracee.handle(Stop::Interrupted { place: Place::Gadget, number: 7 });
     assert_eq!(act, Act::Show(Shown { kind: Kind::Event(Event::Stop), view: View::Caught }));
 }
 
