@@ -52,6 +52,8 @@ pub struct NodeFacts {
     /// Goes up before another node is told what is locked here: whoever was granted a lock of a file
     /// earlier asks again.
     pub lock_epoch: AtomicU32,
+    /// The PID of the child that is to say when it ends ([`OP_ENDING`](crate::doorbell::OP_ENDING)), or 0.
+    pub awaited: AtomicU32,
     /// The file systems whose numbers (`st_dev`) guests see as the fabric's: [`volume_device`] or [`node_device`].
     pub devices: Renumbering<DEVICES_MAX>,
     /// This node's number ([`NodeFacts::shown_file`]).

@@ -321,6 +321,11 @@ pub const OP_ADMIT: u64 = 69;
 pub const OP_PIPE_SIZE: u64 = 70;
 /// Before shutdown(2) with `SHUT_WR` of a socket that may bring the bytes of a connection: `a1` = fd. Without this it could not be reset afterwards.
 pub const OP_HALF_CLOSE: u64 = 71;
+/// The upper half of the options of [`OP_WAIT`] may name a child that the caller has just made. Then `-EAGAIN` may take some milliseconds, within
+/// which the end of a child is answered at once; only the daemon's signals cut that short.
+pub const WAIT_NEWEST_SHIFT: u32 = 32;
+/// Before exit_group(2), by the child that is [awaited](crate::arena::NodeFacts::awaited). Only tells on which processor it ends; returns 0.
+pub const OP_ENDING: u64 = 72;
 /// Before sendmsg(2) of a descriptor of a regular file, or of what has no file: `a1` = fd. Shared memory stays then where who receives it
 /// looks for it, and so does an epoll set. -1: the shim has not seen what the message carries.
 pub const OP_SENT: u64 = 54;

@@ -126,6 +126,11 @@ impl DoorbellCall {
         self.notification.args.get(number).copied().unwrap_or(0)
     }
 
+    /// Has the call be handled from now on as if it had this argument.
+    pub(crate) fn set_arg(&mut self, number: usize, value: u64) {
+        self.notification.args[number] = value;
+    }
+
     /// An argument that the guest means as an `int`.
     #[must_use]
     #[expect(clippy::cast_possible_truncation, reason = "as the kernel takes an int argument")]

@@ -22,6 +22,7 @@ impl Node {
             Effect::Signal { pid, target, signal, info, sender_pid, sender_uid, awaited_by } => {
                 let had_room =
                     self.signal(pid, target, signal, &payload(info, sender_pid, sender_uid));
+                self.brief_children.release(pid);
                 if let Some(sender) = awaited_by {
                     self.with(|state, now| state.table.signal_was_queued(now, sender, had_room));
                 }
@@ -75,12 +76,14 @@ impl Node {
     pub(crate) fn wake(&self, pid: Pid) {
         if let Some(slot) = self.look(|state| state.locals.get(&pid).map(|local| local.slot)) {
             self.arena.wake(slot);
+            self.brief_children.release(pid);
         }
     }
 
     fn wake_waiters(&self, pid: Pid) {
         if let Some(slot) = self.look(|state| state.locals.get(&pid).map(|local| local.slot)) {
             self.arena.wake_waiters(slot);
+            self.brief_children.release(pid);
         }
     }
 

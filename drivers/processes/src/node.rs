@@ -74,6 +74,7 @@ pub(crate) struct Node {
     pub(crate) policy: Arc<dyn Policy>,
     pub(crate) processor: Processor,
     pub(crate) nursery: Nursery,
+    pub(crate) brief_children: crate::ops::BriefChildren,
     pub(crate) fan_out: FanOut,
     pub(crate) tables: crate::remote::Tables,
     pub(crate) extension: Arc<dyn Extension>,
@@ -386,6 +387,7 @@ impl Node {
         Node {
             id: config.node,
             mesh: config.mesh,
+            brief_children: crate::ops::BriefChildren::new(&config.keeper),
             keeper: config.keeper,
             shim: config.shim,
             has_copied_shim: AtomicBool::new(false),

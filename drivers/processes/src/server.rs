@@ -56,6 +56,8 @@ pub(crate) struct Server {
     unbound: Vec<(Instant, DoorbellCall)>,
     /// When young children are to be looked at.
     children_due: Option<Instant>,
+    /// When a parent that waits for one is to be answered.
+    parent_due: Option<Instant>,
     /// What the last sleep has found, and is not heard yet.
     events: VecDeque<(u64, epoll::EventFlags)>,
     /// Calls whose callers are known, and complaints. Nothing is heard before they are handled.
@@ -94,6 +96,7 @@ impl Server {
             recent: BTreeMap::new(),
             unbound: Vec::new(),
             children_due: None,
+            parent_due: None,
             events: VecDeque::new(),
             known: VecDeque::new(),
             keeper_is_gone: false,
@@ -138,7 +141,8 @@ impl Server {
         let all = || once(keeper).chain(self.recent.keys().filter_map(listener)).chain([set]);
         let mut polled: Vec<_> =
             all().map(|(_, fd)| PollFd::from_borrowed_fd(fd, PollFlags::IN)).collect();
-        poll(&mut polled, Some(&self.until_next_deadline()))?;
+        let longest = self.until_next_deadline();
+        self.node.brief_children.sleep(|| poll(&mut polled, Some(&longest)))?;
         let ready = all().zip(&polled).filter(|(_, it)| !it.revents().is_empty());
         Ok(ready.map(|((number, _), it)| (number, as_of_set(it.revents()))).collect())
     }
@@ -394,7 +398,10 @@ impl Server {
             }
             Report::Changed { pid, uid, change, usage } => {
                 self.note_user(pid, uid);
+                let waiting = self.node.take_held_parent(pid);
                 self.handle_change(pid, change, usage);
+                // The number of one that has been killed may be another's.
+                self.known.extend(waiting.filter(DoorbellCall::is_pending));
                 // A child may have been found whose parent has ended.
                 if !self.unbound.is_empty() {
                     self.retry_unbound();
@@ -435,7 +442,8 @@ impl Server {
             state.next_look = state.next_deadline().map_or(now + IDLE, |at| at.min(now + IDLE));
             state.next_look.saturating_sub(now)
         });
-        let others = self.unbound.iter().map(|(at, _)| *at).chain(self.children_due);
+        let others =
+            self.unbound.iter().map(|(at, _)| *at).chain(self.children_due).chain(self.parent_due);
         let waits = others.map(|at| at.saturating_duration_since(Instant::now()));
         let wait = waits.fold(table, Duration::min);
         Timespec {
@@ -466,6 +474,7 @@ impl Server {
         self.node.advance_moves_in_time();
         self.children_due = self.node.nursery.tend(&self.node);
         let now = Instant::now();
+        self.parent_due = self.node.brief_children.release_overdue(now);
         if self.unbound.iter().any(|(deadline, _)| *deadline <= now) {
             for (deadline, call) in std::mem::take(&mut self.unbound) {
                 if deadline > now {

@@ -251,6 +251,16 @@ impl SlotArena {
         self.slot(slot).event_seq.load(Ordering::Acquire)
     }
 
+    /// Whether a process's threads are asked to park.
+    pub(crate) fn parks(&self, slot: SlotIndex) -> bool {
+        self.slot(slot).flags.load(Ordering::Acquire) & SLOT_PARK != 0
+    }
+
+    /// Publishes which child is to say that it ends.
+    pub(crate) fn note_awaited(&self, child: Option<Pid>) {
+        self.0.facts.awaited.store(child.map_or(0, Pid::get), Ordering::Relaxed);
+    }
+
     /// Publishes a process's `SLOT_*` bits, all but [`SLOT_PARK`].
     pub(crate) fn set_flags(&self, slot: SlotIndex, flags: u32) {
         let keep = |old| Some(old & SLOT_PARK | flags & !SLOT_PARK);

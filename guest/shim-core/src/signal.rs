@@ -21,7 +21,7 @@ signals! {
     SIGHUP = 1, SIGQUIT = 3, SIGILL = 4, SIGTRAP = 5, SIGABRT = 6, SIGBUS = 7, SIGFPE = 8, SIGKILL = 9,
     SIGSEGV = 11, SIGPIPE = 13, SIGALRM = 14, SIGTERM = 15, SIGCHLD = 17, SIGCONT = 18,
     SIGSTOP = 19, SIGTSTP = 20, SIGTTIN = 21, SIGTTOU = 22, SIGURG = 23, SIGXCPU = 24, SIGXFSZ = 25,
-    SIGWINCH = 28, SIGSYS = 31,
+    SIGWINCH = 28, SIGIO = 29, SIGSYS = 31,
 }
 
 /// Greatest signal number.
@@ -39,6 +39,9 @@ pub const DUMPING: SigSet =
 /// Signals whose delivery does nothing by default: SIGCONT has its effect when it is sent.
 pub const IGNORED_BY_DEFAULT: SigSet =
     SigSet::EMPTY.with(SIGCHLD).with(SIGCONT).with(SIGURG).with(SIGWINCH);
+
+/// Signals by which programs have timers and descriptors call them: also the real-time ones, but for the C library's two.
+pub const TIMELY: SigSet = SigSet(u64::MAX << 33).with(SIGALRM).with(SIGIO);
 
 /// Everything that is blocked while the shim runs.
 pub const SHIM_MASK: SigSet = SigSet(!SYNCHRONOUS.0);

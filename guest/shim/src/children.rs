@@ -7,12 +7,15 @@
 
 use crate::process::Lock;
 use core::cell::UnsafeCell;
+use core::sync::atomic::{AtomicU32, Ordering};
 use dunix_guest_abi::doorbell::WAIT_AGAIN;
 
 /// What is known of a process's children.
 pub(crate) struct Children {
     lock: Lock,
     known: UnsafeCell<Known>,
+    /// The child that was made last, until a wait has slept; else 0.
+    newest: AtomicU32,
 }
 
 #[derive(Clone, Copy)]
@@ -47,7 +50,7 @@ impl Children {
     /// All zeros, which need no room in the shim's file; to be [forgotten](Children::forget) before any use.
     pub(crate) const fn new() -> Children {
         let known = Known { generation: 0, seq: 0, count: 0, last: 0 };
-        Children { lock: Lock::new(), known: UnsafeCell::new(known) }
+        Children { lock: Lock::new(), known: UnsafeCell::new(known), newest: AtomicU32::new(0) }
     }
 
     fn with<R>(&self, act: impl FnOnce(&mut Known) -> R) -> R {
@@ -68,7 +71,18 @@ impl Children {
     /// The same in a copied or new process, where nobody else is and the lock may be taken.
     pub(crate) fn reset(&self) {
         self.lock.release();
+        self.newest.store(0, Ordering::Relaxed);
         self.forget();
+    }
+
+    /// A child has been made.
+    pub(crate) fn note_made(&self, child: u32) {
+        self.newest.store(child, Ordering::Relaxed);
+    }
+
+    /// The child that was made last, for the first who asks.
+    pub(crate) fn take_newest(&self) -> Option<u32> {
+        Some(self.newest.swap(0, Ordering::Relaxed)).filter(|child| *child != 0)
     }
 
     /// Before the daemon is asked.

@@ -12,6 +12,7 @@ mod daemon;
 mod freezer;
 mod guest;
 mod nursery;
+mod processors;
 mod program;
 pub mod protocol;
 mod serve;

@@ -12,6 +12,7 @@
 //! It dies with the keeper. One that has died otherwise is replaced by the next spawn.
 
 use crate::guest::{become_guest, enter_control_groups};
+use crate::processors::Processors;
 use crate::protocol::{MESSAGE_BYTES_MAX, ProtocolError, SPAWN_FDS_MAX, send_in_parts};
 use crate::serve::sort_descriptors;
 use dunix_linux::child::{self, Fork};
@@ -43,11 +44,12 @@ pub(crate) struct Nursery {
 
 impl Nursery {
     /// Forks the nursery of a keeper of one thread. The nursery enters the groups before it serves.
-    pub(crate) fn start(doors: &[OwnedFd]) -> Result<Nursery, Errno> {
+    pub(crate) fn start(doors: &[OwnedFd], processors: &Processors) -> Result<Nursery, Errno> {
         let (socket, theirs) = scm::packet_pair()?;
         match child::fork_single_threaded()? {
             Fork::Parent(pid) => Ok(Nursery { pid, socket }),
             Fork::Child => {
+                processors.take_back();
                 // For people; it can do without.
                 let _ = rustix::thread::set_name(c"nursery");
                 // What the keeper has open would stay open as long as the nursery lives.

@@ -3,6 +3,7 @@
 use crate::freezer::Freezer;
 use crate::guest::{GuestFds, become_guest};
 use crate::nursery::Nursery;
+use crate::processors::Processors;
 use crate::protocol::{self, ProtocolError, Report, Request, SPAWN_FDS_MAX, SpawnSpec};
 use dunix_linux::child::{self, Change, Fork};
 use dunix_linux::cpu_clocks::thread_time;
@@ -58,6 +59,7 @@ pub struct Keeper {
     /// There is one once a guest has been started, if there are doors.
     nursery: Option<Nursery>,
     freezer: Option<Freezer>,
+    processors: Processors,
 }
 
 impl Keeper {
@@ -85,6 +87,7 @@ impl Keeper {
             doors: Vec::new(),
             nursery: None,
             freezer: None,
+            processors: Processors::own(),
         })
     }
 
@@ -300,7 +303,7 @@ impl Keeper {
             return None;
         }
         if self.nursery.is_none() {
-            self.nursery = Nursery::start(&self.doors).ok();
+            self.nursery = Nursery::start(&self.doors, &self.processors).ok();
         }
         // Its end is reported as that of any child.
         self.nursery.as_ref()?.spawn(self.group, fds).ok()
@@ -309,7 +312,10 @@ impl Keeper {
     fn fork_guest(&self, fds: Vec<OwnedFd>) -> Result<u32, Errno> {
         let (spec, fds) = sort_descriptors(fds)?;
         match child::fork_single_threaded()? {
-            Fork::Child => become_guest(&spec, fds, self.group, &self.doors),
+            Fork::Child => {
+                self.processors.take_back();
+                become_guest(&spec, fds, self.group, &self.doors)
+            }
             Fork::Parent(pid) => Ok(pid),
         }
     }

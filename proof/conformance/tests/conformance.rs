@@ -4,10 +4,10 @@ mod scenarios;
 
 use dunix_conformance::{Scenario, main as run};
 use scenarios::{
-    ahead, bulk, changes, checkpoints, commands, companions, confined, connections, datagrams,
-    descriptors, devices, drains, extremes, faults, limits, memory, moved, moved_locks, named,
-    native, posix, privileges, processes, quotas, renames, scripts, stewards, strict, terminals,
-    tracing, volumes, waits, walks,
+    ahead, brief, bulk, changes, checkpoints, commands, companions, confined, connections,
+    datagrams, descriptors, devices, drains, extremes, faults, limits, memory, moved, moved_locks,
+    named, native, posix, privileges, processes, quotas, renames, scripts, stewards, strict,
+    terminals, tracing, volumes, waits, walks,
 };
 use std::process::ExitCode;
 
@@ -17,6 +17,7 @@ fn main() -> ExitCode {
     let groups = [
         scripts::SCENARIOS,
         descriptors::SCENARIOS,
+        brief::SCENARIOS,
         bulk::SCENARIOS,
         named::SCENARIOS,
         native::SCENARIOS,

@@ -5,6 +5,7 @@
 
 mod admit;
 mod advise;
+mod brief_child;
 mod exec;
 mod fork;
 mod fork_claims;
@@ -20,6 +21,7 @@ mod thread;
 mod wait;
 
 pub(crate) use admit::Errand;
+pub(crate) use brief_child::BriefChildren;
 pub(crate) use fork_claims::ForkClaims;
 pub(crate) use pidfd::Pidfds;
 pub use privileges::FilePrivileges;
@@ -46,6 +48,7 @@ impl Node {
             OP_EXEC => self.handle_exec(call),
             OP_EXEC_FAILED => self.handle_exec_failed(call),
             OP_WAIT => self.handle_wait(call),
+            OP_ENDING => self.handle_ending(call),
             OP_CHILD_POLICY => self.handle_child_policy(call),
             OP_SUBREAPER => self.handle_subreaper(call),
             OP_LIVES if call.arg(2) == LIVES_UNTIL_EXEC => self.handle_executed(call),

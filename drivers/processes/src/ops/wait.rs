@@ -33,7 +33,11 @@ const P_PGID: u64 = 2;
 
 impl Node {
     pub(crate) fn handle_wait(&self, call: DoorbellCall) {
+        let newest = self.newest_child(&call);
         let result = self.wait(&call);
+        if let (Some(newest), Err(Errno::AGAIN)) = (newest, result) {
+            return self.hold_parent(call, newest);
+        }
         // A child's SIGCHLD is there when it has been waited for: a later one would interrupt whatever comes next.
         self.conclude_in_order(call, result);
     }

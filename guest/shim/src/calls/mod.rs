@@ -244,8 +244,10 @@ fn dispatch_here(thread: &Thread, context: &mut Context, number: u64, args: [u64
         nr::GETPID => Answer::Return(i64::from(thread.process().pid())),
         nr::GETTID => Answer::Return(i64::from(thread.tid.get())),
         nr::PTRACE => ptrace::ptrace(thread, context, args),
-        // Every child and every program makes it, and would fault in the text that the last arm goes through.
+        // Every child, program or parent makes these, and would fault in the text that the last arm goes through.
         nr::SET_ROBUST_LIST if has_daemon() => robust::set_robust_list(thread, args).into(),
+        nr::WAIT4 if has_daemon() => wait::wait4(thread, context, args),
+        nr::WAITID if has_daemon() => wait::waitid(thread, context, args),
         nr::RSEQ => rseq(thread, args).into(),
         nr::LANDLOCK_CREATE_RULESET => landlock::create_ruleset(args),
         nr::LANDLOCK_RESTRICT_SELF => landlock::restrict_self(thread, args),
@@ -381,7 +383,6 @@ fn with_daemon(thread: &Thread, context: &Context, number: u64, args: [u64; 6]) 
         .or_else(|| ids::try_handle(thread, number, args))
         .or_else(|| kill::try_handle(thread, number, args))
         .or_else(|| pidfd::try_handle(thread, context, number, args))
-        .or_else(|| wait::try_handle(thread, context, number, args))
         .or_else(|| cpu_time::try_handle(thread, context, number, args))
         .or_else(|| socket::try_handle(thread, context, number, args))
         .or_else(|| ipc::try_handle(number, args))

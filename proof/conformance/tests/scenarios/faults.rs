@@ -196,7 +196,7 @@ fn daemons(lab: u32) -> Vec<Pid> {
 }
 
 /// Host PIDs of the processes below a process.
-fn descendants(root: u32) -> Vec<u32> {
+pub(super) fn descendants(root: u32) -> Vec<u32> {
     let mut found = vec![root];
     let mut next = 0;
     while let Some(pid) = found.get(next).copied() {

@@ -1,6 +1,7 @@
 //! Scenarios by subject.
 
 pub(crate) mod ahead;
+pub(crate) mod brief;
 pub(crate) mod bulk;
 pub(crate) mod changes;
 pub(crate) mod checkpoints;

@@ -172,6 +172,7 @@ impl Node {
         let (within, turn) = (FREEZE_WAIT, RUNNABLE_WAIT);
         let mut freezing = Freezing { frozen, epoch, asked: BTreeSet::new(), within, turn };
         freezing.ask(&tasks_of(host_pid)?);
+        self.brief_children.release(pid);
         if is_stopped {
             super::stopped::rouse(host_pid);
         }

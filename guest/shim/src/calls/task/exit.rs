@@ -3,7 +3,7 @@
 use super::first_thread;
 use crate::arch::syscall;
 use crate::calls::mm::robust;
-use crate::doorbell::ring;
+use crate::doorbell::{node_facts, ring};
 use crate::guest::{self, GuestAddr};
 use crate::host;
 use crate::park;
@@ -11,7 +11,8 @@ use crate::process::has_daemon;
 use crate::siblings;
 use crate::signal::veil;
 use crate::thread::Thread;
-use dunix_guest_abi::doorbell::OP_THREAD_EXIT;
+use core::sync::atomic::Ordering;
+use dunix_guest_abi::doorbell::{OP_ENDING, OP_THREAD_EXIT};
 use dunix_shim_core::nr;
 use dunix_shim_core::signal::SIGKILL;
 
@@ -52,6 +53,12 @@ pub(crate) fn exit_group(thread: &Thread, status: u64) -> ! {
             robust::release(thread);
         } else {
             Thread::for_each(robust::release);
+        }
+        // Other threads would run on meanwhile.
+        if Thread::is_only()
+            && node_facts().awaited.load(Ordering::Relaxed) == thread.process().pid()
+        {
+            let _ = ring(OP_ENDING, [0; 4]);
         }
     }
     loop {

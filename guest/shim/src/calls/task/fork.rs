@@ -275,6 +275,7 @@ fn finish_parent(thread: &Thread, wanted: &Wanted, pid: u32, result: i64) -> Res
         Ok(rest) => children.note(since, host::uint_arg(rest), host::uint_arg(rest >> 32), pid),
     }
     outcome?;
+    children.note_made(pid);
     if wanted.flags & CLONE_PARENT_SETTID != 0 {
         let _ = guest::write(wanted.parent_tid, &pid);
     }

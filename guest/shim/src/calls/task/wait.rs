@@ -5,15 +5,15 @@ use crate::arch::frame::Context;
 use crate::calls::Answer;
 use crate::calls::io::remote;
 use crate::children::Foreseen;
-use crate::doorbell::{Wake, ring_until_done, slot, wait_event};
+use crate::doorbell::{Wake, ring, ring_until_done, slot, wait_event};
 use crate::guest::{self, GuestAddr};
 use crate::host;
 use crate::park;
 use crate::thread::Thread;
 use core::sync::atomic::Ordering;
-use dunix_guest_abi::doorbell::{OP_WAIT, WaitResult};
+use dunix_guest_abi::doorbell::{OP_WAIT, WAIT_NEWEST_SHIFT, WaitResult};
 use dunix_shim_core::fcntl::{F_GETFL, O_NONBLOCK};
-use dunix_shim_core::signal::DEAF;
+use dunix_shim_core::signal::{DEAF, SigSet, TIMELY};
 use dunix_shim_core::wait::{
     CLD_DUMPED, CLD_EXITED, Target, WCONTINUED, WEXITED, WLINUX, WNOHANG, WNOWAIT, WUNTRACED,
     status_word,
@@ -28,20 +28,6 @@ const USEC_PER_SEC: u64 = 1_000_000;
 /// Id types of waitid(2).
 const P_ALL: u64 = 0;
 const P_PID: u64 = 1;
-
-/// Handles a call about children.
-pub(crate) fn try_handle(
-    thread: &Thread,
-    context: &Context,
-    number: u64,
-    args: [u64; 6],
-) -> Option<Answer> {
-    match number {
-        nr::WAIT4 => Some(wait4(thread, context, args)),
-        nr::WAITID => Some(waitid(thread, context, args)),
-        _ => None,
-    }
-}
 
 /// Waits; `Ok(None)` if no child is ready and the caller does not want to wait.
 fn wait(
@@ -69,14 +55,24 @@ fn wait_once(
     target: (u64, u64),
     options: u64,
 ) -> Result<Option<WaitResult>, Answer> {
-    if let Some(answer) = foreseen(thread, context, target, options) {
-        return answer;
-    }
     let children = &thread.process().children;
-    let since = children.generation();
+    let mut since = children.generation();
     let mut found = WaitResult::NOTHING;
-    let args = [target.0, target.1, options, &raw mut found as u64];
-    match ring_until_done(thread, context.mask, OP_WAIT, args) {
+    let place = &raw mut found as u64;
+    let args = |options| [target.0, target.1, options, place];
+    let newest = if options & WNOHANG == 0 { newest_child(thread, context.mask) } else { None };
+    let early = newest.map(|it| ring(OP_WAIT, args(options | u64::from(it) << WAIT_NEWEST_SHIFT)));
+    let answer = match early.filter(|answer| *answer != Err(Errno::EAGAIN)) {
+        Some(answer) => answer.map_err(Some),
+        None => {
+            if let Some(answer) = foreseen(thread, context, target, options) {
+                return answer;
+            }
+            since = children.generation();
+            ring_until_done(thread, context.mask, OP_WAIT, args(options))
+        }
+    };
+    match answer {
         Ok(0) => {
             let asked = if target.0 == P_PID { host::uint_arg(target.1) } else { 0 };
             children.note(since, found.seq, found.children, asked);
@@ -127,7 +123,17 @@ fn foreseen(
     }
 }
 
-fn wait4(thread: &Thread, context: &Context, args: [u64; 6]) -> Answer {
+/// The child that has just been made, if the daemon may keep the caller for a moment: the end of a brief one is told sooner so. Only the daemon
+/// ends that sleep, so it is not for who expects signals of the kernel, or of his other threads.
+fn newest_child(thread: &Thread, mask: SigSet) -> Option<u32> {
+    let process = thread.process();
+    let expects_signals = process.handled().within(TIMELY).without(mask) != SigSet::EMPTY;
+    let may_sleep = Thread::is_only() && !expects_signals && !thread.has_signal(mask);
+    process.children.take_newest().filter(|_| may_sleep)
+}
+
+/// wait4(2), with a daemon.
+pub(crate) fn wait4(thread: &Thread, context: &Context, args: [u64; 6]) -> Answer {
     let options = u64::from(host::uint_arg(args[2]));
     if options & !(WNOHANG | WUNTRACED | WCONTINUED | WLINUX) != 0 {
         return Answer::from(Err(Errno::EINVAL));
@@ -153,7 +159,8 @@ fn wait4(thread: &Thread, context: &Context, args: [u64; 6]) -> Answer {
     written.map(|()| u64::from(found.pid)).into()
 }
 
-fn waitid(thread: &Thread, context: &Context, args: [u64; 6]) -> Answer {
+/// waitid(2), with a daemon.
+pub(crate) fn waitid(thread: &Thread, context: &Context, args: [u64; 6]) -> Answer {
     const P_PIDFD: u64 = 3;
     const SIGCHLD: i32 = 17;
     let options = u64::from(host::uint_arg(args[3]));
