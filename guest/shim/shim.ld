@@ -24,17 +24,18 @@ SECTIONS
     *(.text.*5guest11write_bytes* .text.*5guest5fetch* .text.*4fast6is_hot* .text.*5quick4rule* .text.*5arena7slot_of* .text.*12tail_of_trap*)
     /* From there to an exec: within the second. */
     *(.text.*dunix_shim5guest* .text.*dunix_shim7process* .text.*dunix_shim8children* .text.*dunix_shim8siblings* .text.*dunix_shim4fast* .text.*dunix_shim4host*)
-    *(.text.*6signal6action* .text.*dunix_shim8doorbell* .text.*5calls5quick* .text.*9call_once* .text.*5calls4task4exec* .text.*5calls2fs4path8for_exec* .text.*17forbids_executing* .text.*13may_be_marked* .text.*17has_guests_filter*)
-    *(.text.*9proc_path14own_descriptor* .text.*9proc_path5parse* .text.*dunix_shim4load* .text.*core3elf* .text.*dunix_shim7restart*)
-    *(.text.*4copy7between* .text.*6remote5takes* .text.*11has_settled* .text.*9RemoteFds8may_have* .text.*6socket11is_question* .text.*6socket14ask_connection*)
+    *(.text.*6signal6action* .text.*8doorbell15ring_until_done* .text.*8doorbell10wait_event* .text.*9call_once* .text.*5calls4task4exec* .text.*5calls2fs4path8for_exec* .text.*17forbids_executing* .text.*13may_be_marked* .text.*17has_guests_filter*)
+    *(.text.*9proc_path14own_descriptor* .text.*9proc_path5parse* .text.*4load7Headers* .text.*core3elf* .text.*dunix_shim7restart*)
+    *(.text.*9RemoteFds8may_have* .text.*6Grants10forget_all* .text.*10descriptor11note_closed* .text.*4fork5start* .text.*12try_give_way* .text.*13finish_parent*)
+    *(.text.*4copy7between* .text.*6remote5takes* .text.*11has_settled* .text.*6socket11is_question* .text.*6socket14ask_connection*)
     /* From an exec to the program's own code. */
     *(.text.*dunix_shim4boot* .text.*dunix_shim6thread* .text.*dunix_shim6signal* .text.*dunix_shim5stack* .text.*dunix_shim7rewrite* .text.*core4vdso* .text.*core7rewrite*)
-    *(.text.*dunix_shim6filter* .text.*10remote_fds* .text.*14note_directory* .text.*5calls2mm6spread* .text.*8Iterator4find*)
-    *(.text.*5calls2io10descriptor* .text.*7rewound5Texts* .text.*5calls2fs6status* .text.*5calls4task3ids* .text.*5calls2fs10renumbered* .text.*10is_at_home* .text.*9add_usage* .text.*9may_be_it* .text.*12may_be_owner*)
+    *(.text.*dunix_shim4load* .text.*5calls5quick* .text.*dunix_shim6filter* .text.*10remote_fds* .text.*14note_directory* .text.*5calls2mm6spread* .text.*8Iterator4find*)
+    *(.text.*10descriptor11note_opened* .text.*7rewound5Texts* .text.*5calls2fs6status* .text.*5calls4task3ids* .text.*5calls2fs10renumbered* .text.*10is_at_home* .text.*9add_usage* .text.*9may_be_it* .text.*12may_be_owner*)
     *(.text.*5calls2fs4path10try_handle* .text.*5calls2fs4path8is_plain* .text.*5calls2fs4path13path_argument* .text.*14special_folder* .text.*17may_begin_process*)
     /* What most programs come to. */
-    *(.text.*core5paths* .text.*5calls4time6passed* .text.*5calls4task4fork* .text.*5calls4task4exit* .text.*5calls2mm6robust*)
-    *(.text.*or_else* .text.*5calls4task4wait* .text.*5calls4task6clone3*)
+    *(.text.*5calls2io10descriptor* .text.*core5paths* .text.*5calls4time6passed* .text.*5calls4task4fork* .text.*5calls4task4exit* .text.*5calls2mm6robust*)
+    *(.text.*5calls4task4wait* .text.*or_else* .text.*5calls4task6clone3*)
     *(.text.*5calls5locks5lease* .text.*5calls2fs7entries* .text.*5calls2io8terminal* .text.*5calls2fs7tmpfile*)
     *(.text .text.*)
   } :text

@@ -156,6 +156,7 @@ pub(crate) fn program(fd: i32) -> Result<Program, Errno> {
 }
 
 /// Loads an interpreter; returns its bias and its entry.
+#[inline(never)] // It would lie in the text that every child runs.
 fn linker(headers: &Headers<'_>) -> Result<(u64, u64), Errno> {
     // Its text is changed before it runs.
     let is_changed = rewrite::is_on();
