@@ -14,6 +14,7 @@
 //! no thread blocks on a guest, the keeper or a peer while it holds the mutex.
 
 mod access;
+mod apart;
 mod balance;
 mod call;
 mod children;

@@ -153,7 +153,7 @@ impl Node {
                 }
                 Todo::Prepare { id, from, orders } => {
                     if let Some(package) = offered.take() {
-                        self.runtime.spawn(self.clone().come(id, from, package, orders));
+                        self.runtime.spawn_apart(self.clone().come(id, from, package, orders));
                     }
                 }
             }

@@ -307,7 +307,7 @@ impl Node {
         };
         let family = Family { companions, drafts, precopy, is_alone: false };
         let (leaving, answer) = self.leaving((id, orders), request, family);
-        self.runtime.spawn(leaving.run(None));
+        self.runtime.spawn_apart(leaving.run(None));
         Some(answer.await.unwrap_or(Err(Refusal::ShuttingDown)))
     }
 
@@ -319,7 +319,7 @@ impl Node {
             let begun = self.begin_freeze(pid);
             let family = Family { is_alone: true, ..Family::default() };
             let (leaving, answer) = self.leaving(started, MoveRequest { pid, to, wish }, family);
-            self.runtime.spawn(leaving.run(Some(begun)));
+            self.runtime.spawn_apart(leaving.run(Some(begun)));
             answer
         }))
     }

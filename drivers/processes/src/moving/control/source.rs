@@ -2,6 +2,7 @@
 //! ordered.
 
 use super::handover::Order;
+use crate::apart::SideBySide;
 use crate::host::{self, Status};
 use crate::inspect::ProcessEvent;
 use crate::moving::descriptors::connections::Departing;
@@ -257,7 +258,7 @@ impl Leaving {
         frozen: &mut Vec<Frozen>,
         objects: &Arc<Objects>,
     ) -> Vec<Result<(Vec<u8>, bool), Refusal>> {
-        let mut describing = JoinSet::new();
+        let mut describing = SideBySide::new();
         for (member, mut frozen) in (0..).zip(std::mem::take(frozen)) {
             let pages = PagesHeader { id: self.id, member };
             let (to, is_safe, objects) = (self.to, self.wish.safe, objects.clone());
@@ -266,7 +267,7 @@ impl Leaving {
                 let image = frozen.image(pages, to, is_safe, &objects, draft).await;
                 (member, frozen, image)
             };
-            describing.spawn_on(described, &self.node.runtime);
+            describing.add(described, &self.node.runtime);
         }
         let mut all = BTreeMap::new();
         // One that does not come back is killed: its image may be half of it.

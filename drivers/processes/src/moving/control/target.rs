@@ -2,6 +2,7 @@
 
 use super::handover::Order;
 use super::source::micros;
+use crate::apart::SideBySide;
 use crate::call::errno_of;
 use crate::inspect::ProcessEvent;
 use crate::moving::parked::script::host;
@@ -20,7 +21,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 use tokio::sync::mpsc;
-use tokio::task::JoinSet;
 
 impl Node {
     /// Runs the move to its end.
@@ -102,14 +102,14 @@ impl Node {
         };
         let (objects, asked) =
             (Arc::new(Made::make(self, from, &first.common).await?), asked.record.pid);
-        let mut preparing = JoinSet::new();
+        let mut preparing = SideBySide::new();
         for ((member, Member { record, is_drafted, .. }), image) in (0..).zip(members).zip(images) {
             let (node, objects) = (self.clone(), objects.clone());
             let laid = self.take_laid(id, record.pid).filter(|_| is_drafted);
             if is_drafted && laid.is_none() && pattern.is_none() {
                 return Err(host(Errno::STALE, "finding what was made ready for it"));
             }
-            preparing.spawn_on(
+            preparing.add(
                 async move {
                     let pages = PagesHeader { id, member };
                     let laid = match pattern.filter(|_| is_drafted) {

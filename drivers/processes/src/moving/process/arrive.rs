@@ -268,6 +268,14 @@ struct Maker {
     given: Option<Arc<Given>>,
 }
 
+/// What is left to do with the descriptors of a shell that has them.
+struct Furnished {
+    table: RemoteTable,
+    relays: Vec<PendingRelay>,
+    late: Vec<Late>,
+    locks: Option<Box<dyn LocksComing>>,
+}
+
 /// A thread that has given rights up must not get them back, nor lose any.
 fn compare_capabilities(host_tid: u32, wanted: &Rights) -> Result<(), Refusal> {
     let (ours, wanted) = (Facts::of(host_tid)?.capabilities, wanted.capabilities);
@@ -354,63 +362,18 @@ impl Maker {
         let fault = if image.late.is_empty() { None } else { Some(shell.userfault()?) };
         let mapped = Instant::now();
         let filling = {
-            let (node, image, host_pid) = (node.clone(), image.clone(), hall.host_pid);
-            let objects = self.objects.clone();
-            node.runtime.clone().spawn_blocking(move || {
+            let (image, objects, host_pid) = (image.clone(), self.objects.clone(), hall.host_pid);
+            node.runtime.blocking_task(async move {
                 let mut sink = Sink::new(host_pid, &image.mappings, &objects);
-                let staged =
-                    node.runtime.block_on(pages.stage(|at, content| sink.put(at, content)));
+                let staged = pages.stage(|at, content| sink.put(at, content)).await;
                 staged.map(|bytes| (bytes, pages)).map_err(not_staged)
             })
         };
-        let (Rebuilt { mut descriptors, numbers, opens, table, relays, late }, written) = rebuilt?;
-        let remote = table.descriptors();
-        (self.particulars.remote_fds, self.high_fds) =
-            (bits(&remote), high_bits(&remote).map_or(Vec::new(), Vec::from));
-        self.particulars.flags = if table.has_connections() { HAS_CONNECTIONS } else { 0 };
-        // What is restored has left none behind, and gets numbers that its image does not list.
-        let wrapped = if self.given.is_some() {
-            Ok(Vec::new())
-        } else {
-            handles::wrap(&mut descriptors, &numbers)
-        };
-        let wrapped = wrapped.map_err(|errno| host(errno, "sending handles"))?;
-        hall.offer_descriptors(descriptors.into_iter().zip(numbers).collect());
-        hall.lend_descriptors(written.as_ref().map(Written::lend).unwrap_or_default());
-        let own = shell.capabilities;
-        let (mut batch, mut opened) = restore::descriptors(&opens);
-        handles::receive(&mut batch, &wrapped, &image.descriptors);
-        restore::layout_of(&mut batch, &image.memory);
-        restore::late_descriptors(&mut batch, hall.host_pid, &late);
-        restore::memory_locks(&mut batch, &image);
-        let mut locks = None;
-        if !image.locks.is_empty() {
-            let outcomes = self.run_batch(&hall, std::mem::take(&mut batch)).await?;
-            restore::check_opened(&std::mem::take(&mut opened), &outcomes)?;
-            locks = self.take_locks(&hall).await?;
-        }
-        restore::surroundings(&mut batch, &image);
-        // Threads begin with the rights of the first one, which therefore keeps the shell's for now if theirs differ.
-        let are_alike = image.all_rights().count() == 1;
-        if are_alike {
-            restore::rights(&mut batch, &image.identity.rights, own);
-            sigio::set(&mut batch, node.id, hall.host_pid, &image);
-        }
-        let clock = clocks::read(batch.room(1, 16));
-        let outcomes = self.run_batch(&hall, batch).await?;
-        if let Some(written) = written {
-            written.close().await;
-        }
-        restore::check_opened(&opened, &outcomes)?;
-        restore::check_directories(&node, hall.host_pid, &image)?;
-        if are_alike {
-            compare_capabilities(hall.host_pid, &image.identity.rights)?;
-        }
-        restore::files_about(hall.host_pid, &image.identity);
-        self.await_clock(outcomes.last().map_or(0, |last| clocks::nanos(last.words(clock))))
-            .await?;
-        let identified = Instant::now();
-        let (bytes, pages) = filling.await.unwrap_or(Err(Refusal::Ended))?;
+        let filling = async { filling.await.unwrap_or(Err(Refusal::Ended)) };
+        let furnishing = self.furnish(&shell, rebuilt?);
+        let (Furnished { table, relays, late, locks }, (bytes, pages)) =
+            tokio::try_join!(biased; furnishing, filling)?;
+        let (own, are_alike) = (shell.capabilities, image.all_rights().count() == 1);
         let filled = Instant::now();
         let pid = image.threads.first().map_or(Pid::INIT, |first| first.tid);
         let paging = match fault {
@@ -431,7 +394,7 @@ impl Maker {
         self.give_pending(&hall, &members).await?;
         tracing::debug!(
             pid = %members[0].tid, %from, bytes, shell = ?(spawned - started),
-            map = ?(mapped - spawned), identity = ?(identified - mapped),
+            map = ?(mapped - spawned),
             pages = ?(filled - mapped), threads = ?filled.elapsed(), "a process is prepared"
         );
         let exe = match exe.await {
@@ -461,6 +424,62 @@ impl Maker {
             image,
             is_bound: false,
         })
+    }
+
+    /// Gives the shell the descriptors, locks, surroundings and, if all threads have the same, the rights of the process.
+    async fn furnish(
+        &mut self,
+        shell: &Shell,
+        rebuilt: (Rebuilt, Option<Written>),
+    ) -> Result<Furnished, Refusal> {
+        let (Rebuilt { mut descriptors, numbers, opens, table, relays, late }, written) = rebuilt;
+        let (node, image, hall) = (self.node.clone(), self.image.clone(), &shell.hall);
+        let remote = table.descriptors();
+        (self.particulars.remote_fds, self.high_fds) =
+            (bits(&remote), high_bits(&remote).map_or(Vec::new(), Vec::from));
+        self.particulars.flags = if table.has_connections() { HAS_CONNECTIONS } else { 0 };
+        // What is restored has left none behind, and gets numbers that its image does not list.
+        let wrapped = if self.given.is_some() {
+            Ok(Vec::new())
+        } else {
+            handles::wrap(&mut descriptors, &numbers)
+        };
+        let wrapped = wrapped.map_err(|errno| host(errno, "sending handles"))?;
+        hall.offer_descriptors(descriptors.into_iter().zip(numbers).collect());
+        hall.lend_descriptors(written.as_ref().map(Written::lend).unwrap_or_default());
+        let own = shell.capabilities;
+        let (mut batch, mut opened) = restore::descriptors(&opens);
+        handles::receive(&mut batch, &wrapped, &image.descriptors);
+        restore::layout_of(&mut batch, &image.memory);
+        restore::late_descriptors(&mut batch, hall.host_pid, &late);
+        restore::memory_locks(&mut batch, &image);
+        let mut locks = None;
+        if !image.locks.is_empty() {
+            let outcomes = self.run_batch(hall, std::mem::take(&mut batch)).await?;
+            restore::check_opened(&std::mem::take(&mut opened), &outcomes)?;
+            locks = self.take_locks(hall).await?;
+        }
+        restore::surroundings(&mut batch, &image);
+        // Threads begin with the rights of the first one, which therefore keeps the shell's for now if theirs differ.
+        let are_alike = image.all_rights().count() == 1;
+        if are_alike {
+            restore::rights(&mut batch, &image.identity.rights, own);
+            sigio::set(&mut batch, node.id, hall.host_pid, &image);
+        }
+        let clock = clocks::read(batch.room(1, 16));
+        let outcomes = self.run_batch(hall, batch).await?;
+        if let Some(written) = written {
+            written.close().await;
+        }
+        restore::check_opened(&opened, &outcomes)?;
+        restore::check_directories(&node, hall.host_pid, &image)?;
+        if are_alike {
+            compare_capabilities(hall.host_pid, &image.identity.rights)?;
+        }
+        restore::files_about(hall.host_pid, &image.identity);
+        self.await_clock(outcomes.last().map_or(0, |last| clocks::nanos(last.words(clock))))
+            .await?;
+        Ok(Furnished { table, relays, late, locks })
     }
 
     /// What an image names is looked at first, and opened with the rights of who restores it.

@@ -313,10 +313,11 @@ impl Frozen {
         let flushed = node.flush_for_departure(self.pid);
         let (draft, copied) = self.look_at_tracked(draft).await;
         let is_safe = is_safe || draft.as_ref().is_some_and(|draft| draft.tracked.is_some());
+        let runtime = &node.runtime;
         let looking = {
             let (node, objects) = (node.clone(), objects.clone());
             let members = self.members.clone();
-            self.node.runtime.spawn_blocking(move || image::look(&node, &members, to, &objects))
+            runtime.blocking(move || image::look(&node, &members, to, &objects))
         };
         let looking_at_memory = {
             let (node, objects, draft) = (node.clone(), objects.clone(), draft.clone());
@@ -338,9 +339,9 @@ impl Frozen {
             let said = image::ask_kernel(&node, process, threads, &mut self.pending, bound).await;
             said.map(|said| (said, statuses))
         };
-        let said = said.await;
-        // Whatever went wrong, nobody looks at it any more.
-        let looked = looking.await.unwrap_or(Err(Refusal::ShuttingDown));
+        // In this order the process runs its script meanwhile. Whatever went wrong, nobody looks at it afterwards.
+        let (said, looked) = tokio::join!(biased; said, looking);
+        let looked = looked.unwrap_or(Err(Refusal::ShuttingDown));
         let memory = looking_at_memory.await.unwrap_or(Err(Refusal::ShuttingDown));
         let ((said, statuses), looked, (memory, mut compared, shared)) = (said?, looked?, memory?);
         flushed.await;

@@ -598,7 +598,7 @@ async fn look_at_opened(
     departing: Arc<Departing>,
 ) -> Objects {
     let ours = node.clone();
-    let looked = node.runtime.spawn_blocking(move || {
+    let looked = node.runtime.blocking(move || {
         let opened = Opened::by(&ours, &host_pids, &relays);
         let pipes = Pipes::of(&ours, &host_pids, &opened, &relays);
         let pairs = Pairs::of(&ours, &host_pids, &opened);

@@ -186,7 +186,7 @@ impl Node {
         for _ in 0..LOOKS_MAX {
             let (node, pids, known) = (self.clone(), pids.to_vec(), known.clone());
             let looked =
-                self.runtime.spawn_blocking(move || node.look_for_sharers(&pids, &known, by_sets));
+                self.runtime.blocking(move || node.look_for_sharers(&pids, &known, by_sets));
             if let Some(sharers) = looked.await.map_err(|_| Refusal::ShuttingDown)?? {
                 return Ok(sharers);
             }
