@@ -164,24 +164,23 @@ impl GuestMemory {
 
     /// Reads a string up to its zero, which is not returned; [`Errno::NAMETOOLONG`] beyond `max`.
     pub fn read_string(&self, address: u64, max: usize) -> Result<Vec<u8>> {
+        self.read_string_by(&mut LastPage::new(), address, max)
+    }
+
+    fn read_string_by(&self, last: &mut LastPage, address: u64, max: usize) -> Result<Vec<u8>> {
         let mut string = Vec::new();
         let mut at = address;
         loop {
-            let mut page = [0; PAGE];
-            let in_page = to_page_end(at);
-            let got = self.read_some(at, &mut page[..in_page])?;
-            if let Some(end) = page[..got].iter().position(|&b| b == 0) {
-                string.extend_from_slice(&page[..end]);
+            let rest = last.rest(self, at)?;
+            if let Some(end) = rest.iter().position(|&b| b == 0) {
+                string.extend_from_slice(&rest[..end]);
                 return if string.len() < max { Ok(string) } else { Err(Errno::NAMETOOLONG) };
             }
-            string.extend_from_slice(&page[..got]);
-            if got < in_page {
-                return Err(Errno::FAULT);
-            }
+            string.extend_from_slice(rest);
             if string.len() >= max {
                 return Err(Errno::NAMETOOLONG);
             }
-            at = at.checked_add(got as u64).ok_or(Errno::FAULT)?;
+            at = at.checked_add(rest.len() as u64).ok_or(Errno::FAULT)?;
         }
     }
 
@@ -192,13 +191,14 @@ impl GuestMemory {
         if list == 0 {
             return Ok(strings);
         }
-        let mut budget = max;
+        let (mut budget, mut last) = (max, LastPage::new());
         for address in self.read_pointers(list, max / 8)? {
             budget = budget.checked_sub(9).ok_or(Errno::TOOBIG)?;
-            let string = self.read_string(address, budget + 1).map_err(|e| match e {
-                Errno::NAMETOOLONG => Errno::TOOBIG,
-                other => other,
-            })?;
+            let string =
+                self.read_string_by(&mut last, address, budget + 1).map_err(|e| match e {
+                    Errno::NAMETOOLONG => Errno::TOOBIG,
+                    other => other,
+                })?;
             budget = budget.checked_sub(string.len()).ok_or(Errno::TOOBIG)?;
             strings.push(string);
         }
@@ -231,6 +231,31 @@ impl GuestMemory {
     }
 }
 
+/// The end of the page that was read last: the strings of a list mostly follow each other.
+struct LastPage {
+    /// From where it has been read.
+    from: Option<u64>,
+    bytes: [u8; PAGE],
+}
+
+impl LastPage {
+    fn new() -> LastPage {
+        LastPage { from: None, bytes: [0; PAGE] }
+    }
+
+    /// The bytes from an address to the end of its page.
+    fn rest(&mut self, memory: &GuestMemory, at: u64) -> Result<&[u8]> {
+        let rest = &mut self.bytes[PAGE - to_page_end(at)..];
+        let has_it = |from: u64| at.wrapping_sub(from) < to_page_end(from) as u64;
+        if !self.from.is_some_and(has_it) {
+            self.from = None;
+            memory.read(at, rest)?;
+            self.from = Some(at);
+        }
+        Ok(rest)
+    }
+}
+
 /// Bytes from an address to the end of its page, at least 1.
 fn to_page_end(address: u64) -> usize {
     PAGE - usize::try_from(address % PAGE as u64).unwrap_or(0)
@@ -260,6 +285,23 @@ mod tests {
         assert_eq!(own().read_string(b.as_ptr() as u64, 6), Err(Errno::NAMETOOLONG));
         assert_eq!(own().read_string(b.as_ptr() as u64, 7).unwrap(), b"twenty");
         assert!(own().read_strings(0, 16).unwrap().is_empty());
+    }
+
+    #[test]
+    fn strings_of_a_list_lie_anywhere_in_their_pages() {
+        let mut memory = vec![b'x'; 4 * PAGE];
+        let page = memory.as_ptr().align_offset(PAGE);
+        // Backwards in one page, over its end, and back in that page.
+        let places = [100..103, 10..12, 11..12, PAGE - 2..PAGE + 5, PAGE + 6..PAGE + 6, 50..54];
+        let places = places.map(|place| page + place.start..page + place.end);
+        for place in &places {
+            memory[place.clone()].fill(b'a' + u8::try_from(place.end % 20).unwrap());
+            memory[place.end] = 0;
+        }
+        let list = places.iter().map(|place| memory[place.start..].as_ptr() as u64).chain([0]);
+        let list: Vec<u64> = list.collect();
+        let strings = own().read_strings(list.as_ptr() as u64, 4096).unwrap();
+        assert_eq!(strings, places.map(|place| memory[place].to_vec()));
     }
 
     #[test]
