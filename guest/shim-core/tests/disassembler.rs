@@ -126,7 +126,9 @@ fn check_known(object: &PathBuf) -> usize {
 #[test]
 fn every_site_that_is_known_by_its_bytes_is_one() {
     if has_objdump() {
-        let found: usize = objects().iter().map(check_known).sum();
+        // The members of an archive all begin at address 0, so its branches cannot be followed.
+        let is_linked = |object: &&PathBuf| object.extension().is_none_or(|it| it != "a");
+        let found: usize = objects().iter().filter(is_linked).map(check_known).sum();
         assert!(found >= 300, "{found}");
     }
 }
