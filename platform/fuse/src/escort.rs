@@ -9,9 +9,9 @@
 //!
 //! Invariant: the escort starts no thread, which would be under its policy for good ([`is_escort`]).
 
-use dunix_linux::{read_text, treatment};
+use dunix_linux::{processors, read_text, treatment};
 use rustix::process::Pid;
-use rustix::thread::{CpuSet, gettid, sched_getaffinity, sched_getcpu, sched_setaffinity};
+use rustix::thread::{gettid, sched_getcpu, sched_setaffinity};
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
@@ -131,37 +131,16 @@ impl Escort {
     /// Binds it to the processor that a thread has had last, if that lives.
     pub(crate) fn follow(self, thread: u32) {
         if let Some(processor) = processor_of(thread) {
-            self.bind(processor);
+            // It stays where it is if it may not use that one.
+            let _ = processors::bind(Some(self.0), processor);
         }
     }
 
     /// Lets it run anywhere, and first where the caller does: it may be starving, with a lock in its hands.
     pub(crate) fn release(self) {
-        self.bind(sched_getcpu());
-        let _ = processors().map(|all| sched_setaffinity(Some(self.0), &all));
+        let _ = processors::bind(Some(self.0), sched_getcpu());
+        let _ = processors::own().map(|all| sched_setaffinity(Some(self.0), &all));
     }
-
-    fn bind(self, processor: usize) {
-        if processor < CpuSet::MAX_CPU {
-            let mut only = CpuSet::new();
-            only.set(processor);
-            // It stays where it is if it may not use that one.
-            let _ = sched_setaffinity(Some(self.0), &only);
-        }
-    }
-}
-
-/// Those of this process.
-fn processors() -> rustix::io::Result<CpuSet> {
-    sched_getaffinity(Some(rustix::process::getpid()))
-}
-
-/// Whether there are several processors, and one for each thread that wants one beside the caller (proc_loadavg(5)).
-pub(crate) fn has_room() -> bool {
-    let load = read_text("/proc/loadavg").unwrap_or_default();
-    let running = load.split([' ', '/']).nth(3).and_then(|count| count.parse::<u32>().ok());
-    let count = processors().map_or(0, |all| all.count());
-    count > 1 && running.is_some_and(|running| running <= count + 1)
 }
 
 /// Field 39 of proc_pid_stat(5); the third is the first behind the name.
@@ -173,6 +152,7 @@ fn processor_of(thread: u32) -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rustix::thread::{CpuSet, sched_getaffinity};
 
     /// What else than [`Advice::AsBefore`] is said of requests that come so far apart.
     fn advice(askers: impl Iterator<Item = Asker>, apart: Duration) -> Vec<Advice> {
@@ -213,10 +193,10 @@ mod tests {
 
     #[test]
     fn an_escort_goes_where_a_thread_was_and_is_free_afterwards() {
-        let all = processors().unwrap();
+        let all = processors::own().unwrap();
         let last = (0..CpuSet::MAX_CPU).rfind(|processor| all.is_set(*processor)).unwrap();
         let asker = Escort(gettid());
-        asker.bind(last);
+        processors::bind(None, last).unwrap();
         let escorting = std::thread::spawn(move || {
             let escort = Escort::enlist().unwrap();
             escort.release();

@@ -17,8 +17,9 @@
 //! all answer; when the connection has ended nobody stays aside for longer than [`REST`].
 
 use crate::alarm::Alarm;
-use crate::escort::{self, Advice, Asker, Escort, Streaks, is_escort};
+use crate::escort::{Advice, Asker, Escort, Streaks, is_escort};
 use crate::linger::Linger;
+use dunix_linux::processors;
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     fd::OwnedFd,
@@ -139,7 +140,7 @@ impl Readers {
         let leads = state.leads();
         drop(state);
         match advice {
-            Advice::Follow(thread) if leads && escort::has_room() => self.follow(thread),
+            Advice::Follow(thread) if leads && processors::have_room() => self.follow(thread),
             Advice::Follow(_) if leads => {
                 self.lock().streaks.note_crowd(now);
                 self.leave();

@@ -35,6 +35,7 @@ pub mod page_scan;
 pub mod pidfd;
 pub mod place;
 pub mod plain_calls;
+pub mod processors;
 pub mod ptrace;
 pub mod rtnetlink;
 pub mod scm;

@@ -14,7 +14,7 @@ use crate::node::{Node, lock};
 use crate::slots::SlotIndex;
 use dunix_guest_abi::doorbell::WAIT_NEWEST_SHIFT;
 use dunix_ids::Pid;
-use dunix_linux::Errno;
+use dunix_linux::{Errno, processors};
 use rustix::process::{Pid as HostPid, getppid};
 use rustix::thread::{CpuSet, sched_getaffinity, sched_getcpu, sched_setaffinity};
 use std::os::fd::OwnedFd;
@@ -43,9 +43,7 @@ impl Bound {
     fn to(processor: usize, thread: Option<HostPid>) -> Option<Bound> {
         let is_one_of = |all: &CpuSet| processor < CpuSet::MAX_CPU && all.is_set(processor);
         let had = sched_getaffinity(thread).ok().filter(is_one_of)?;
-        let mut only = CpuSet::new();
-        only.set(processor);
-        (had != only && sched_setaffinity(thread, &only).is_ok()).then(|| Bound(thread, had))
+        (had.count() > 1 && processors::bind(thread, processor).is_ok()).then(|| Bound(thread, had))
     }
 }
 
