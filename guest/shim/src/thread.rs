@@ -136,7 +136,7 @@ const REGISTERS_AT: usize = core::mem::offset_of!(Thread, traced_registers);
 const _: () = assert!(REGISTERS_AT as u64 == layout::THREAD_REGISTERS);
 
 static SHARES_FILES: AtomicBool = AtomicBool::new(false);
-/// A second thread has been made in this address space.
+/// A second thread has been made in this address space, not counting those before the fork that has made it.
 static HAS_THREADS: AtomicBool = AtomicBool::new(false);
 
 /// A bit for each of 64 slots.
@@ -407,6 +407,9 @@ impl Thread {
     /// In the child of a fork: all other threads are gone.
     pub(crate) fn forget_others(&self) {
         let index = self.index();
+        if !Thread::is_only() {
+            HAS_THREADS.store(false, Ordering::Relaxed);
+        }
         for (at, word) in used().enumerate() {
             let own = u64::from(at == index / 64) << (index % 64);
             // A page that is not written is not copied.

@@ -55,7 +55,7 @@ pub(crate) fn exit_group(thread: &Thread, status: u64) -> ! {
             Thread::for_each(robust::release);
         }
         // Other threads would run on meanwhile.
-        if Thread::is_only()
+        if !thread.process().others.are_any()
             && node_facts().awaited.load(Ordering::Relaxed) == thread.process().pid()
         {
             let _ = ring(OP_ENDING, [0; 4]);

@@ -128,7 +128,7 @@ fn foreseen(
 fn newest_child(thread: &Thread, mask: SigSet) -> Option<u32> {
     let process = thread.process();
     let expects_signals = process.handled().within(TIMELY).without(mask) != SigSet::EMPTY;
-    let may_sleep = Thread::is_only() && !expects_signals && !thread.has_signal(mask);
+    let may_sleep = !process.others.are_any() && !expects_signals && !thread.has_signal(mask);
     process.children.take_newest().filter(|_| may_sleep)
 }
 
