@@ -224,6 +224,23 @@ static void wrong_addresses(void) {
     }
 }
 
+// Each signal alone is blocked, shows in the mask, and keeps neither a trap nor a wrong address from being answered.
+static void single_masks(void) {
+    for (int round = 0; round < 3 * 64; round++) {
+        int signal = round % 64 + 1, how = round / 64 == 1 ? SIG_SETMASK : SIG_BLOCK;
+        uint64_t one = 1ULL << (signal - 1), none = 0, shown;
+        if (signal == SIGKILL || signal == SIGSTOP) continue;
+        same("blocking", syscall(SYS_rt_sigprocmask, how, &one, 0, 8), 0);
+        same("a wrong set", syscall(SYS_rt_sigprocmask, SIG_BLOCK, 8, 0, 8), -1);
+        same("a wrong action", syscall(SYS_rt_sigaction, SIGUSR2, 8, 0, 8), -1);
+        same("a trap", kill(getpid(), 0), 0);
+        same("unblocking", syscall(SYS_rt_sigprocmask, SIG_SETMASK, &none, &shown, 8), 0);
+        same("what was blocked", shown, one);
+        same("asking", syscall(SYS_rt_sigprocmask, SIG_BLOCK, 0, &shown, 8), 0);
+        same("what is blocked", shown, 0);
+    }
+}
+
 int main(int argc, char **argv) {
     int rounds = argc > 1 ? atoi(argv[1]) : 60;
     if (argc > 2) calls_each = atoi(argv[2]);
@@ -241,6 +258,7 @@ int main(int argc, char **argv) {
         same("status", status, 0);
     }
     wrong_addresses();
+    single_masks();
     // Text that is no private mapping of a file: written by the program itself, and shared with a file.
     static const unsigned char code[] = {0xb8, 39, 0, 0, 0, 0x0f, 0x05, 0x48, 0x89, 0xc0, 0xc3};
     for (int kind = 0; kind < 3; kind++) {

@@ -10,7 +10,7 @@
 //! call. So no handler waits for a lock that its own thread holds.
 
 use crate::arch::fast::{
-    self, CLASS_FLAGS, CLASS_PID, CLASS_POLL, CLASS_QUICK, CLASS_RECEIVE, CLASS_TID,
+    self, CLASS_FLAGS, CLASS_MASK, CLASS_PID, CLASS_POLL, CLASS_QUICK, CLASS_RECEIVE, CLASS_TID,
     CLASS_TRANSFER, CLASS_TRAP, CLASS_UNTIMED, Frame,
 };
 use crate::arch::frame::{Context, SigInfo};
@@ -56,6 +56,7 @@ const fn class(number: u64) -> u8 {
         nr::FCNTL => CLASS_FLAGS,
         nr::POLL => CLASS_POLL,
         nr::RECVFROM => CLASS_RECEIVE,
+        nr::RT_SIGPROCMASK => CLASS_MASK,
         nr::GETPID => CLASS_PID,
         nr::GETTID => CLASS_TID,
         _ if calls::quick::rule(number).is_some() => CLASS_QUICK,

@@ -76,7 +76,7 @@ pub(crate) struct Thread {
     /// A signal came meanwhile: all others are blocked, and it leaves by a trap.
     pub(crate) has_kept: Cell<bool>,
     /// The guest blocks signals that faults raise: one of the shim's would end the process.
-    faults_blocked: Cell<bool>,
+    pub(crate) faults_blocked: Cell<bool>,
     /// The mask that was replaced by blocking all.
     pub(crate) kept_mask: Cell<SigSet>,
     /// The flags of the process's slot of the arena (without a daemon, of a word that is 0).

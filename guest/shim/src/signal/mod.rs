@@ -119,7 +119,10 @@ fn caught(thread: &Thread, signal: i32, info: &mut SigInfo, context: &mut Contex
     if is_verdict(info) && trapped(thread, info, context) {
         return;
     }
-    if let Some(go_on) = copy::fixup(context.regs.rip).filter(|_| is_fault(info)) {
+    let rip = context.regs.rip;
+    if is_fault(info)
+        && let Some(go_on) = copy::fixup(rip).or_else(|| fast::fixup(thread, rip))
+    {
         context.regs.rip = go_on;
         return;
     }

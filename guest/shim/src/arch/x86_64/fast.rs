@@ -5,6 +5,7 @@
 //!    own numbers         answered                                    -> tail
 //!    read, poll ...      plain descriptors: time noted               -> pass-on stub -> tail
 //!    lseek, pread ...    plain descriptors                           -> pass-on stub -> tail
+//!    rt_sigprocmask      of no signal that the shim cares about      -> pass-on stub -> tail
 //!    other hot calls     registers saved on the shim's stack, quick  -> tail | pass-on stub | trap
 //!    all others                                                      -> the slot's trap (SIGSYS)
 //! ```
@@ -22,6 +23,7 @@ use core::sync::atomic::{AtomicU8, Ordering};
 use dunix_guest_abi::arena::{SLOT_BACKGROUND, SLOT_PARK, SLOT_TRACED};
 use dunix_shim_core::fcntl;
 use dunix_shim_core::rewrite::TRAP_FROM_TAIL;
+use dunix_shim_core::signal::{SIGBUS, SIGSEGV, SigSet, VEILED};
 
 /// Registers of the guest during Rust code.
 #[repr(C, align(16))]
@@ -46,15 +48,33 @@ pub(crate) const CLASS_UNTIMED: u8 = 4;
 pub(crate) const CLASS_FLAGS: u8 = 5;
 /// recvfrom(2): [`CLASS_QUICK`] with `MSG_ERRQUEUE`, else [`CLASS_TRANSFER`].
 pub(crate) const CLASS_RECEIVE: u8 = 6;
+/// rt_sigprocmask(2), passed on if neither the set nor the thread's mask has one of [`HEEDED`], else [`CLASS_QUICK`].
+pub(crate) const CLASS_MASK: u8 = 7;
 /// getpid(2).
-pub(crate) const CLASS_PID: u8 = 7;
+pub(crate) const CLASS_PID: u8 = 8;
 /// gettid(2).
-pub(crate) const CLASS_TID: u8 = 8;
+pub(crate) const CLASS_TID: u8 = 9;
 
 /// Numbers that have a class of their own; greater ones are [`CLASS_QUICK`].
 pub(crate) const CLASSES: usize = 256;
 /// Descriptors are told apart by so many bits.
 const SPECIAL: usize = 1 << 16;
+
+/// The signals of which the shim has to know whether they are blocked.
+const HEEDED: SigSet = VEILED.with(SIGSEGV).with(SIGBUS);
+/// For each value of a set's first, second and fourth byte: whether it has one of them. To look there leaves the flags alone.
+static HAS_HEEDED: [[bool; 256]; 3] = {
+    assert!(HEEDED.0 & !0xff00_ffff == 0);
+    let ([first, second, _, fourth, ..], mut has) = (HEEDED.0.to_le_bytes(), [[false; 256]; 3]);
+    let mut byte = u8::MAX;
+    while byte > 0 {
+        has[0][byte as usize] = byte & first != 0;
+        has[1][byte as usize] = byte & second != 0;
+        has[2][byte as usize] = byte & fourth != 0;
+        byte -= 1;
+    }
+    has
+};
 
 /// The class of each number.
 #[unsafe(no_mangle)]
@@ -72,6 +92,7 @@ unsafe extern "C" {
     static dunix_fast_kept: u8;
     static dunix_fast_tsc: u8;
     static dunix_fast_tsc_end: u8;
+    static dunix_fast_set_in: u8;
     static dunix_fast_on_stack: u8;
     static dunix_fast_rust: u8;
     static dunix_fast_exit: u8;
@@ -183,6 +204,8 @@ global_asm!(
     "lea ecx, [rcx - 1]",
     "jrcxz dunix_fast_receive",
     "lea ecx, [rcx - 1]",
+    "jrcxz dunix_fast_mask",
+    "lea ecx, [rcx - 1]",
     "jrcxz dunix_fast_pid",
     "mov eax, gs:[{tid}]",
     "jmp qword ptr gs:[{ret}]",
@@ -200,6 +223,38 @@ global_asm!(
     "jmp dunix_fast_save",
     "2:",
     "jmp dunix_fast_transfer",
+    "dunix_fast_mask:",
+    unless_plain_process!(),
+    // The veil has no signal beyond the first 32.
+    "movzx ecx, byte ptr gs:[{faults_blocked}]",
+    "mov r11d, gs:[{veil}]",
+    "lea rcx, [rcx + r11]",
+    "jrcxz 2f",
+    "jmp dunix_fast_save",
+    "2:",
+    "mov rcx, rsi",
+    "jrcxz 3f",
+    ".globl dunix_fast_set_in",
+    "dunix_fast_set_in:",
+    "mov eax, [rsi]",
+    "lea r11, [rip + {has_heeded}]",
+    "movzx ecx, ah",
+    "movzx ecx, byte ptr [r11 + rcx + 256]",
+    "jrcxz 2f",
+    "jmp 5f",
+    "2:",
+    "movzx ecx, al",
+    "bswap eax",
+    "movzx eax, al",
+    "movzx ecx, byte ptr [r11 + rcx]",
+    "movzx eax, byte ptr [r11 + rax + 512]",
+    "lea ecx, [rcx + rax]",
+    "5:",
+    "mov rax, gs:[{number}]",
+    "jrcxz 3f",
+    "jmp dunix_fast_save",
+    "3:",
+    "jmp dunix_pass_call",
     ".balign 16",
     "dunix_fast_save:",
     "mov gs:[{guest_rsp}], rsp",
@@ -351,7 +406,10 @@ global_asm!(
     set_fd = const fcntl::F_SETFD,
     get_fl = const fcntl::F_GETFL,
     args = const offset_of!(Frame, args),
+    veil = const offset_of!(Thread, veil),
+    faults_blocked = const offset_of!(Thread, faults_blocked),
     has_special = sym HAS_SPECIAL,
+    has_heeded = sym HAS_HEEDED,
     quick = sym crate::fast::quick,
     r8 = const offset_of!(Frame, regs) + offset_of!(Registers, r8),
     r9 = const offset_of!(Frame, regs) + offset_of!(Registers, r9),
@@ -431,6 +489,12 @@ pub(crate) unsafe fn call(nr: u64, args: [u64; 6]) -> i64 {
         );
     }
     result
+}
+
+/// Where to go on after a fault at `instruction`, if that is where the machine code reads the guest's memory: at the call's trap.
+pub(crate) fn fixup(thread: &Thread, instruction: u64) -> Option<u64> {
+    let is_it = instruction == &raw const dunix_fast_set_in as u64;
+    is_it.then(|| thread.pass_return.get() + TRAP_FROM_TAIL)
 }
 
 /// Takes a context out of the fast path's machine code, to where the guest is or makes its call anew.
