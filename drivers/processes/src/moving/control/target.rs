@@ -174,14 +174,11 @@ impl Node {
             return None;
         }
         self.settle_effects();
-        let take_back = |(serial, times)| self.homes.take_back(serial, from, times);
-        let closing: Vec<_> = given_up.into_iter().filter_map(take_back).collect();
+        let closed = self.homes.take_all_back(given_up, from);
         objects.publish().await;
         self.adopt_names(objects.segment_names()).await;
         self.adopt_names(arrivals.iter().flat_map(Arrival::shared_files).collect()).await;
-        for closed in closing {
-            closed.await;
-        }
+        closed.await;
         pids.first().into_iter().for_each(|pid| objects.start_relays(self, *pid));
         let bytes = arrivals.iter().map(Arrival::bytes).sum();
         let arriving = arrivals.into_iter().map(Arrival::release).collect();

@@ -5,18 +5,42 @@
 //! A socket may linger until its peer has read (socket(7), `SO_LINGER`). Any of these may wait in the queue of a socket, and end with that.
 
 use super::in_transit::has_passengers;
+use crate::node::lock;
 use dunix_linux::waiting_call::drop_briefly;
 use rustix::fs::{FileType, fstat, readlink};
 use rustix::net::sockopt::socket_linger;
+use std::cell::Cell;
 use std::ops::Deref;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
-use std::sync::{OnceLock, mpsc};
+use std::sync::{Arc, Mutex, OnceLock, mpsc};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 /// How long the end of a pipe or a terminal is waited for, or to hear that it is a file. It takes microseconds, and whoever hears of it finds the pipe closed.
 const CLOSED_WITHIN: Duration = Duration::from_millis(20);
+
+thread_local! {
+    /// The thread may wait for the lock of a pipe.
+    static IS_CLOSER: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Drops things that have such descriptors. One thread closes the pipes of all: to wake one for each takes much longer than that. What is left when it
+/// is held up goes the usual way.
+pub(crate) fn drop_together<T: Send + 'static>(things: Vec<T>) {
+    let Some(runtime) = Handle::try_current().ok().filter(|_| things.len() > 1) else { return };
+    let (things, (done, dropped)) = (Arc::new(Mutex::new(things)), mpsc::channel::<()>());
+    let drop_all = move || std::iter::from_fn(|| lock(&things).pop()).for_each(drop);
+    let drop_rest = drop_all.clone();
+    runtime.spawn_blocking(move || {
+        IS_CLOSER.set(true);
+        drop_all();
+        IS_CLOSER.set(false);
+        drop(done);
+    });
+    let _ = dropped.recv_timeout(CLOSED_WITHIN);
+    drop_rest();
+}
 
 /// A descriptor that is closed by another thread if that takes long.
 #[derive(Debug)]
@@ -67,7 +91,7 @@ impl Drop for Aside {
         let name = readlink(format!("/proc/self/fd/{}", fd.as_raw_fd()), Vec::new());
         let name = name.as_ref().map_or(&[][..], |name| name.as_bytes());
         let is_socket = name.starts_with(b"socket:");
-        let may_wait = name.starts_with(b"pipe:")
+        let may_wait = name.starts_with(b"pipe:") && !IS_CLOSER.get()
             || name.starts_with(b"/")
             || is_socket && has_passengers(std::process::id(), fd.as_raw_fd());
         let lingers = || socket_linger(&fd).is_ok_and(|span| span.is_some_and(|it| !it.is_zero()));
@@ -113,6 +137,19 @@ mod tests {
     /// The kernel holds the pipe's lock while it waits at the socket.
     #[test]
     fn a_pipe_that_somebody_splices_into_keeps_nobody_waiting() {
+        while_spliced_into(drop);
+    }
+
+    #[test]
+    fn nor_does_it_keep_pipes_open_that_are_dropped_with_it() {
+        while_spliced_into(|held| {
+            let [(first, before), (last, behind)] = [pipe().unwrap(), pipe().unwrap()];
+            drop_together(vec![before.into(), held, behind.into()]);
+            assert_eq!((read(&first, &mut [0]), read(&last, &mut [0])), (Ok(0), Ok(0)));
+        });
+    }
+
+    fn while_spliced_into(close: impl FnOnce(Aside)) {
         let runtime = tokio::runtime::Runtime::new().unwrap();
         let _inside = runtime.enter();
         let (reader, writer) = pipe().unwrap();
@@ -125,7 +162,7 @@ mod tests {
         });
         while !splicing.is_finished() && !is_locked(&reader) {}
         let before = Instant::now();
-        drop(Aside::from(further));
+        close(Aside::from(further));
         assert!(before.elapsed() < Duration::from_secs(10));
         rustix::io::write(&far, b"x").unwrap();
         assert_eq!(splicing.join().unwrap(), 1);

@@ -5,7 +5,7 @@
 //! may come in any order: a count below zero is one whose arrival has not been told yet. An object
 //! is let go when every count is zero.
 
-use super::deferred_close::Aside;
+use super::deferred_close::{Aside, drop_together};
 use super::in_transit::own_has_passengers;
 use super::recently_held::{Instant, Past};
 use super::watch::{Watches, ready_now};
@@ -302,22 +302,32 @@ impl Homes {
         until_closed(unused.filter(|object| has_ended || Arc::strong_count(object) == 1))
     }
 
-    /// The same of an object that has come home with all who had it at a node, unless it is anybody else's, or on its way to that node.
-    /// That node's own word will find nothing then.
-    pub(crate) fn take_back(
+    /// The same of objects that have come home with all who had them at a node, each with how often it has arrived there.
+    pub(crate) fn take_all_back(
         &self,
-        serial: u64,
+        given_up: Vec<(u64, u32)>,
         holder: NodeId,
-        times: u32,
-    ) -> Option<impl Future<Output = ()> + use<>> {
+    ) -> impl Future<Output = ()> + use<> {
+        let take_back = |(serial, times)| self.take_back(serial, holder, times);
+        let objects: Vec<_> = given_up.into_iter().filter_map(take_back).collect();
+        let closing: Vec<_> = objects.iter().cloned().map(Some).map(until_closed).collect();
+        drop_together(objects);
+        async move {
+            for closed in closing {
+                closed.await;
+            }
+        }
+    }
+
+    /// One of them, unless it is anybody else's, or on its way to that node. That node's own word will find nothing then.
+    fn take_back(&self, serial: u64, holder: NodeId, times: u32) -> Option<Arc<Object>> {
         // In one step: of an object that somebody got in between, that word would take the count away a second time.
         let mut kept = lock(&self.kept);
         kept.is_all_at(serial, holder, times).then_some(())?;
         self.watches.forget(serial, holder);
         let unused = kept.remove(serial);
         self.note_unused(&unused);
-        drop(kept);
-        Some(until_closed(unused.map(|held| held.object)))
+        unused.map(|held| held.object)
     }
 
     /// Whether an object is kept for a single node, and is not on its way there: it has arrived so many times.
