@@ -1,12 +1,12 @@
 //! What happens when a part of a lab dies. Each scenario has a lab of its own.
 
-use super::volumes::Mounted;
+use super::{dialogue::Dialogue, volumes::Mounted};
 use dunix_conformance::{Lab, Scenario, Verdict, run_within, until, wait_within};
 use rustix::process::{Pid, Signal, kill_process};
 use std::{
     fs,
     path::Path,
-    process::Stdio,
+    process::{Command, Stdio},
     time::{Duration, Instant},
 };
 
@@ -22,6 +22,10 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario {
         lacks: lacks_control_groups,
         ..Scenario::new("programs_wait_for_a_slow_keeper", programs_wait_for_a_slow_keeper)
+    },
+    Scenario {
+        lacks: lacks_limits_of_tasks,
+        ..Scenario::new("who_gets_no_threads_at_his_next_node_stays", who_gets_no_threads_stays)
     },
 ];
 
@@ -182,6 +186,41 @@ fn programs_wait_for_a_slow_keeper(_: &Lab) -> Verdict {
         Some(status) if status.success() => Ok(()),
         status => Err(format!("the run ended with {status:?}")),
     }
+}
+
+fn lacks_limits_of_tasks() -> Option<&'static str> {
+    let unified = fs::read_to_string("/sys/fs/cgroup/cgroup.controllers").unwrap_or_default();
+    let has_them = unified.contains("pids") || Path::new("/sys/fs/cgroup/pids/tasks").exists();
+    (!has_them || lacks_control_groups().is_some()).then_some("needs control groups for pids")
+}
+
+/// Its source has been told that all is ready by then, and may have committed (decision 0081).
+fn who_gets_no_threads_stays(_: &Lab) -> Verdict {
+    const PROGRAM: &str = "
+import os, sys, threading, zlib
+heap, go = os.urandom(4 << 20), threading.Event()
+crc, threads = zlib.crc32(heap), [threading.Thread(target=go.wait) for _ in range(6)]
+for thread in threads: thread.start()
+print(os.getpid(), flush=True)
+for line in sys.stdin:
+    node = open('/proc/self/status').read().split('Node:')[1].split()[0]
+    print(node, len(os.listdir('/proc/self/task')), zlib.crc32(heap) == crc, flush=True)
+go.set()
+";
+    let lab = Lab::start(2)?;
+    let place = ["run", "--node", "n1", "--", "python3", "-c", PROGRAM];
+    let (mut program, pid) = Dialogue::start(lab.command(&place))?;
+    let limit = format!("*/dunix-{}/n2/guests/pids.max", lab.name);
+    let found = run_within(Command::new("find").args(["/sys/fs/cgroup", "-path", &limit]), LIMIT)?;
+    let refused = ("4", "making a thread failed", "n1 7 True\n");
+    for (tasks, word, state) in [refused; 10].into_iter().chain([("max", "moved", "n2 7 True\n")]) {
+        fs::write(found.stdout.trim(), tasks).map_err(|error| format!("{limit}: {error}"))?;
+        let (moved, said) = (lab.dunix(&["move", pid.trim(), "n2"])?, program.ask("\n")?);
+        if !moved.to_string().contains(word) || said != state {
+            return Err(format!("with {tasks} tasks at most: {moved}, then {said:?}"));
+        }
+    }
+    program.end("")
 }
 
 /// Host PIDs of the daemons of a lab, by PID.

@@ -49,7 +49,8 @@ impl Processes {
                 let (image, _) = frozen.image(pages, target.id, false, &objects, None).await?;
                 let image: ResidentImage = decode(&image).map_err(|_| Refusal::Protocol)?;
                 let objects = Arc::new(Made::make(target, source.id, &image.common).await?);
-                Arrival::prepare(target, source.id, pages, &record, image, objects, None).await
+                Arrival::prepare(target, (source.id, pages), &record, image, objects, None, None)
+                    .await
             };
             let mut arrival = match prepared.await {
                 Ok(arrival) => arrival,
@@ -70,6 +71,7 @@ impl Processes {
             });
             let bytes_before = arrival.bytes();
             let arriving = arrival.release();
+            arriving.ask_for_rest();
             let frozen_micros = u64::try_from(since.elapsed().as_micros()).unwrap_or(u64::MAX);
             let (arrived, given) = tokio::join!(arriving.complete(), donor.finish());
             let bytes_after = Some(arrived?);

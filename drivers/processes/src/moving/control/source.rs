@@ -118,10 +118,14 @@ impl Leaving {
         begun: Option<Result<Freezing, Refusal>>,
         frozen: &mut Vec<Frozen>,
     ) -> Result<(), Refusal> {
-        frozen.push(match begun {
+        let mut first = match begun {
             Some(begun) => begun?.in_turn(TURN_WAIT).parked().await?,
             None => self.node.freeze_in_turn(self.pid, TURN_WAIT).await?,
-        });
+        };
+        if let Some(draft) = self.drafts.get(&self.pid) {
+            first.compare_ahead(draft);
+        }
+        frozen.push(first);
         // Without those that have ended while memory was copied ahead.
         let (node, id) = (&self.node, self.id);
         let is_leaving = |pid: &Pid| node.look(|state| state.moves.leaving_by(*pid) == Some(id));
@@ -201,6 +205,7 @@ impl Leaving {
             let host_pid = child.host_pid();
             self.pattern = node.pattern_for((id, to), host_pid, likeness).await;
             if let Some(pattern) = &self.pattern {
+                child.compare_ahead(&pattern.draft);
                 self.drafts.insert(self.pid, pattern.draft.clone());
             }
         }

@@ -6,7 +6,7 @@ use crate::apart::SideBySide;
 use crate::call::errno_of;
 use crate::inspect::ProcessEvent;
 use crate::moving::parked::script::host;
-use crate::moving::{Arrival, Arriving, Made};
+use crate::moving::{Arrival, Arriving, Made, Nearly};
 use crate::node::{KILLED, Node};
 use crate::remote::CameBy;
 use dunix_ids::{NodeId, Pid};
@@ -22,6 +22,27 @@ use std::sync::Arc;
 use std::time::Instant;
 use tokio::sync::mpsc;
 
+/// What the task is ordered: to adopt the processes, or anything else, which discards them.
+struct Orders {
+    coming: mpsc::Receiver<Order>,
+    is_to_adopt: bool,
+}
+
+impl Orders {
+    /// Waits for the order; it may be given up, and asked again if it has said yes.
+    async fn is_to_adopt(&mut self) -> bool {
+        self.is_to_adopt =
+            self.is_to_adopt || matches!(self.coming.recv().await, Some(Order::Adopt));
+        self.is_to_adopt
+    }
+
+    async fn discarded(&mut self) {
+        if self.is_to_adopt().await {
+            std::future::pending().await
+        }
+    }
+}
+
 impl Node {
     /// Runs the move to its end.
     pub(super) async fn come(
@@ -29,32 +50,41 @@ impl Node {
         id: MoveId,
         from: NodeId,
         package: Package,
-        mut orders: mpsc::Receiver<Order>,
+        orders: mpsc::Receiver<Order>,
     ) {
+        let mut orders = Orders { coming: orders, is_to_adopt: false };
         let came = Instant::now();
         let Package { members, frozen_micros, if_welcome, given_up, pattern, .. } = package;
         let records: Vec<ProcessRecord> =
             members.iter().map(|member| member.record.clone()).collect();
         let is_drafted = members.iter().all(|member| member.is_drafted);
-        let prepared = if if_welcome && !self.policy.takes_programs(self.id) {
-            // Whoever sends them has not heard of that yet.
-            Err(Refusal::TargetFull)
-        } else {
-            self.prepare_all((id, from), members, pattern, &mut orders).await
+        let prepared = async {
+            if if_welcome && !self.policy.takes_programs(self.id) {
+                // Whoever sends them has not heard of that yet.
+                Err(Refusal::TargetFull)
+            } else {
+                self.prepare_all((id, from), members, pattern, &mut orders).await
+            }
         };
+        let (prepared, witness) =
+            tokio::join!(biased; prepared, async { self.oom_kills.witness() });
         self.forget_laid(id);
         let (arrivals, objects) = match prepared {
             Ok(prepared) => prepared,
-            Err(refusal) => return self.advance_move(Input::Failed { id, refusal }),
+            Err(refusal) => {
+                self.advance_move(Input::Failed { id, refusal: refusal.clone() });
+                // The source may have been told early that they are ready, and have decided.
+                return self.advance_move(Input::CannotAdopt { id, refusal });
+            }
         };
         self.advance_move(Input::Ready { id });
-        let witness = self.oom_kills.witness();
-        // Anything else than the one order drops the arrivals, and with them the host processes.
-        if let Some(Order::Adopt) = orders.recv().await {
+        // Else the arrivals are dropped, and with them the host processes.
+        if orders.is_to_adopt().await {
             let pids: Vec<Pid> = records.iter().map(|record| record.pid).collect();
             let taken_in = self.take_in((id, from), records, arrivals, (&objects, given_up));
             let Some(arriving) = taken_in.await else { return };
             let frozen_micros = frozen_micros.saturating_add(micros(came.elapsed()));
+            arriving.iter().for_each(Arriving::ask_for_rest);
             for &pid in &pids {
                 self.announce(|| ProcessEvent::Moved { pid, from, frozen_micros });
             }
@@ -84,13 +114,13 @@ impl Node {
         }
     }
 
-    /// Makes all processes of a move ready, side by side. If one cannot be, none is.
+    /// Makes all processes of a move ready, side by side. If one cannot be, none is. Of a lone one the source hears a little before (decision 0081).
     async fn prepare_all(
         self: &Arc<Node>,
         (id, from): (MoveId, NodeId),
         members: Vec<Member>,
         pattern: Option<MoveId>,
-        orders: &mut mpsc::Receiver<Order>,
+        orders: &mut Orders,
     ) -> Result<(Vec<Arrival>, Arc<Made>), Refusal> {
         for member in &members {
             self.after_last_stay(member.record.pid).await.map_err(refusal_of)?;
@@ -102,9 +132,12 @@ impl Node {
         };
         let (objects, asked) =
             (Arc::new(Made::make(self, from, &first.common).await?), asked.record.pid);
+        let node = self.clone();
+        let nearly: Nearly = Box::new(move || node.advance_move(Input::Ready { id }));
+        let mut nearly = Some(nearly).filter(|_| members.len() == 1);
         let mut preparing = SideBySide::new();
         for ((member, Member { record, is_drafted, .. }), image) in (0..).zip(members).zip(images) {
-            let (node, objects) = (self.clone(), objects.clone());
+            let (node, objects, nearly) = (self.clone(), objects.clone(), nearly.take());
             let laid = self.take_laid(id, record.pid).filter(|_| is_drafted);
             if is_drafted && laid.is_none() && pattern.is_none() {
                 return Err(host(Errno::STALE, "finding what was made ready for it"));
@@ -119,8 +152,15 @@ impl Node {
                         },
                         None => laid,
                     };
-                    let arrival =
-                        Arrival::prepare(&node, from, pages, &record, image, objects, laid);
+                    let arrival = Arrival::prepare(
+                        &node,
+                        (from, pages),
+                        &record,
+                        image,
+                        objects,
+                        laid,
+                        nearly,
+                    );
                     (member, record.pid, arrival.await)
                 },
                 &self.runtime,
@@ -129,8 +169,7 @@ impl Node {
         let mut arrivals = BTreeMap::new();
         while let Some(prepared) = tokio::select! {
             prepared = preparing.join_next() => prepared,
-            // The only one before they are ready is to discard them.
-            _ = orders.recv() => return Err(Refusal::Cancelled),
+            () = orders.discarded() => return Err(Refusal::Cancelled),
         } {
             let (member, pid, arrival) = prepared.map_err(|_| Refusal::ShuttingDown)?;
             arrivals.insert(member, arrival.map_err(|refusal| refusal.about(pid, asked))?);

@@ -143,19 +143,14 @@ impl Draft {
         compared
     }
 
-    /// Leaves out of what the frozen process needs to run what the target has, unless that has changed. `false`: it has begun another
-    /// program since, and nothing of this is of use.
-    pub(crate) fn complete(
-        &self,
-        (mappings, kernel): (&[Mapping], &[(u64, u64)]),
-        compared: Compared,
-        source: &mut PageSource,
-    ) -> bool {
-        if self.image.kernel.ranges != kernel {
-            return false;
-        }
+    /// What the target [keeps](kept) of it for a process with these mappings. `None`: that has begun another program since, and nothing of this is of use.
+    pub(crate) fn kept_by(&self, mappings: &[Mapping], kernel: &[(u64, u64)]) -> Option<Pages> {
+        (self.image.kernel.ranges == kernel).then(|| kept(&self.image.mappings, mappings))
+    }
+
+    /// Leaves out of what the frozen process needs to run what the target [keeps](Draft::kept_by), unless that has changed.
+    pub(crate) fn complete(&self, kept: &Pages, compared: Compared, source: &mut PageSource) {
         let of_shim = self.compare_some(source.process, None, is_shims);
-        let kept = kept(&self.image.mappings, mappings);
         let kept = |pages: Pages| kept.intersection(&pages).collect::<Vec<_>>();
         let there = kept(compared.all.into_iter().chain(of_shim.all).collect());
         let needed = std::mem::take(&mut source.needed).into_iter();
@@ -166,7 +161,6 @@ impl Draft {
         source.needed = needed.chain(changed).collect();
         source.laid = there;
         source.rest = outside(&source.rest, &kept(unchanged).into_iter().collect());
-        true
     }
 }
 

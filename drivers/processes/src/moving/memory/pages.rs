@@ -20,6 +20,11 @@ pub(crate) fn is_shims(address: u64) -> bool {
     (layout::BASE..layout::END).contains(&address)
 }
 
+/// Whether the pages there need not be at the next node before the process runs.
+pub(crate) fn follows(look: &Look) -> bool {
+    look.may_follow && !is_shims(look.range.start)
+}
+
 /// Finds pages of a process.
 pub(crate) fn source_of<'a>(
     process: u32,
@@ -28,7 +33,6 @@ pub(crate) fn source_of<'a>(
 ) -> Result<PageSource, Errno> {
     let scan = PageScan::of(process)?;
     let (mut needed, mut rest) = (Vec::new(), Vec::new());
-    let follows = |look: &Look| look.may_follow && !is_shims(look.range.start);
     let mut looks = looks.peekable();
     while let Some(look) = looks.next() {
         let mut range = look.range.clone();

@@ -114,11 +114,7 @@ impl Unreleased {
 
     /// The process runs from now on.
     pub(crate) fn release(mut self) -> Option<Paging> {
-        let paging = self.0.take();
-        if let Some(paging) = &paging {
-            paging.set_running();
-        }
-        paging
+        self.0.take()
     }
 }
 
@@ -130,14 +126,14 @@ impl Drop for Unreleased {
     }
 }
 
-/// Registers the ranges whose pages follow and starts to serve them.
+/// Registers the ranges whose pages follow; the future starts to serve them.
 pub(crate) fn page_in(
     node: &Arc<Node>,
     pid: Pid,
     pages: Incoming,
     fault: Userfault,
     late: &[(u64, u64)],
-) -> Result<Unreleased, Refusal> {
+) -> Result<(Unreleased, impl Future<Output = Result<(), Refusal>> + use<>), Refusal> {
     let ranges: Vec<Range<u64>> = late.iter().map(|&(start, end)| start..end).collect();
     let known = Arc::new(std::sync::OnceLock::<Paging>::new());
     let _threads = node.page_threads.enter();
@@ -150,11 +146,12 @@ pub(crate) fn page_in(
         tracing::debug!(%pid, %lost, "no more pages come");
     };
     let paging = pages.page_in(fault, &ranges, kill);
-    let paging = paging.map_err(|errno| host(errno, "registering pages that follow"))?;
+    let (paging, serve) = paging.map_err(|errno| host(errno, "registering pages that follow"))?;
     // Before anything of it runs; until then there is nobody to kill but the arrival, which its
     // owner ends.
     let _ = known.set(paging.clone());
-    Ok(Unreleased(Some(paging)))
+    let serve = async { serve.await.map_err(|errno| host(errno, "serving pages that follow")) };
+    Ok((Unreleased(Some(paging)), serve))
 }
 
 impl Node {

@@ -1,7 +1,7 @@
 //! The target's end of a move's stream.
 //!
 //! Until the process runs, its pages come through [`Incoming::stage`]; then a thread of its own places
-//! them and two tasks carry words between it and the stream.
+//! them and a task carries words between it and the stream.
 
 use super::Lost;
 use super::frames::{Frames, Item};
@@ -18,9 +18,14 @@ use dunix_wire::processes::{PageFrame, PagesHeader, StreamOpening};
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
 
 /// Bytes that are taken ahead of the memory that they go to.
 const AHEAD_BYTES_MAX: usize = 8 << 20;
+/// How long a pager may take to begin: its pool does not tell that it has got no thread.
+const BEGUN_WITHIN: Duration = Duration::from_secs(10);
 
 /// Pages of a process that is being made ready here. Dropping it breaks the stream off.
 pub(crate) struct Incoming {
@@ -171,21 +176,21 @@ impl Incoming {
     }
 
     /// Has the rest follow: registers these ranges of private anonymous memory, in which staged pages
-    /// are in place already, and starts the thread that serves them. The process may run from then on;
-    /// the source sends from [`Paging::set_running`] on.
+    /// are in place already. The future that is returned has a thread serve them: until then who touches one waits.
+    /// The source sends from [`Paging::set_running`] on.
     ///
     /// `fault` is the process's own. `kill` must end the process and all its children by fork that
     /// are here, if pages are lost; those that are just being forked have to look at
     /// [`Paging::end`] themselves. Call it inside [`OwnThreads`](crate::threads::OwnThreads).
     ///
     /// # Errors
-    /// What the kernel says to one of the ranges, or [`Errno::AGAIN`] without a thread.
-    pub(crate) fn page_in(
+    /// What the kernel says to one of the ranges; of the future, [`Errno::AGAIN`] without a thread.
+    pub(crate) fn page_in<K: FnOnce(&Lost) + Send + 'static>(
         self,
         fault: Userfault,
         ranges: &[Range<u64>],
-        kill: impl FnOnce(&Lost) + Send + 'static,
-    ) -> Result<Paging, Errno> {
+        kill: K,
+    ) -> Result<(Paging, impl Future<Output = Result<(), Errno>> + use<K>), Errno> {
         let mut pending = Pending::default();
         for range in ranges {
             pending.add(range.clone());
@@ -198,14 +203,22 @@ impl Incoming {
         }
         let shared = Arc::new(Shared::new(fault.hears_forks())?);
         let pager = Pager::new(shared.clone(), self.source, fault, pending);
-        std::thread::Builder::new()
-            .name("pager".into())
-            .spawn(move || pager.run(kill))
-            .map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::AGAIN))?;
-        shared.deliver(self.items.into(), None);
-        tokio::spawn(tell_source(self.sender, shared.clone()));
-        tokio::spawn(hear_source(self.receiver, self.frames, shared.clone()));
-        Ok(Paging(shared))
+        let (paging, threads) = (Paging(shared.clone()), Handle::current());
+        let serve = async move {
+            let (begins, begun) = oneshot::channel();
+            shared.deliver(self.items.into(), None);
+            threads.spawn_blocking(move || {
+                let _ = begins.send(());
+                pager.run(kill);
+            });
+            threads.spawn(async move {
+                let hearing = hear_source(self.receiver, self.frames, shared.clone());
+                tokio::join!(tell_source(self.sender, shared), hearing)
+            });
+            let begun = tokio::time::timeout(BEGUN_WITHIN, begun).await;
+            begun.ok().and_then(Result::ok).ok_or(Errno::AGAIN)
+        };
+        Ok((paging, serve))
     }
 }
 

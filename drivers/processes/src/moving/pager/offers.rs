@@ -1,7 +1,9 @@
 //! The frozen processes of this node whose pages others may fetch, by move.
 
 use super::source::{PageSource, Sent, ServeError, serve};
+use crate::Boxed;
 use dunix_ids::NodeId;
+use dunix_linux::Errno;
 use dunix_transport::MeshStream;
 use dunix_wire::processes::PagesHeader;
 use std::collections::BTreeMap;
@@ -9,20 +11,18 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{Notify, oneshot};
 
 /// One entry for each process that moves away from this node and is not finished; who starts moves bounds them.
-#[derive(Clone, Default, Debug)]
+#[derive(Clone, Default)]
 pub(crate) struct Offers(Arc<Mutex<BTreeMap<PagesHeader, Offer>>>);
 
-#[derive(Debug)]
 struct Offer {
     to: NodeId,
-    source: PageSource,
+    source: Boxed<'static, Result<PageSource, Errno>>,
     sent: Arc<Mutex<Sent>>,
     cancelled: Arc<Notify>,
     outcome: oneshot::Sender<Result<(), ServeError>>,
 }
 
 /// Pages that are offered or under way. Dropping it withdraws the offer or cuts the stream.
-#[derive(Debug)]
 pub(crate) struct Serving {
     offers: Offers,
     pages: PagesHeader,
@@ -33,8 +33,14 @@ pub(crate) struct Serving {
 
 impl Offers {
     /// Lets a node fetch a process's pages, once. The process must stay as it is until the returned
-    /// value is dropped.
-    pub(crate) fn offer(&self, pages: PagesHeader, to: NodeId, source: PageSource) -> Serving {
+    /// value is dropped. `source` is asked which they are when that node comes for them.
+    pub(crate) fn offer(
+        &self,
+        pages: PagesHeader,
+        to: NodeId,
+        source: impl Future<Output = Result<PageSource, Errno>> + Send + 'static,
+    ) -> Serving {
+        let source = Box::pin(source);
         let (sender, outcome) = oneshot::channel();
         let (sent, cancelled) = (Arc::<Mutex<Sent>>::default(), Arc::<Notify>::default());
         let offer =
@@ -59,8 +65,12 @@ impl Offers {
         };
         tokio::spawn(async move {
             let (sender, receiver) = stream.split();
+            let serving = async {
+                let source = offer.source.await.map_err(ServeError::Host)?;
+                serve(source, sender, receiver, offer.sent).await
+            };
             let result = tokio::select! {
-                result = serve(offer.source, sender, receiver, offer.sent) => result,
+                result = serving => result,
                 () = offer.cancelled.notified() => Err(ServeError::TargetLeft),
             };
             // Nobody may want to know.

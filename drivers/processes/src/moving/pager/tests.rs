@@ -16,6 +16,7 @@ use dunix_wire::processes::pages::WINDOW_BYTES;
 use dunix_wire::processes::{MoveId, PageFrame, PagesHeader};
 use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, kill_process, waitpid};
 use std::fs::File;
+use std::future::ready;
 use std::io::{BufRead, BufReader, Write};
 use std::ops::Range;
 use std::os::fd::AsRawFd;
@@ -122,7 +123,7 @@ async fn start(mebibytes: u64, scenario: &str) -> Option<Move> {
         objects: None,
         is_safe: false,
     };
-    let serving = offers.offer(PAGES, NodeId(2), offer);
+    let serving = offers.offer(PAGES, NodeId(2), ready(Ok(offer)));
     let [near, far] = MeshStream::pair(SOURCE, Topic::Processes);
     offers.serve(NodeId(2), PAGES, far);
     let mut incoming = Incoming::over(near);
@@ -136,7 +137,8 @@ async fn start(mebibytes: u64, scenario: &str) -> Option<Move> {
     let kill = move |_: &Lost| {
         let _ = rustix::process::kill_process_group(group, Signal::KILL);
     };
-    let paging = incoming.page_in(fault, &[heap(mebibytes)], kill).unwrap();
+    let (paging, serve) = incoming.page_in(fault, &[heap(mebibytes)], kill).unwrap();
+    serve.await.unwrap();
     Some(Move { source, target, serving, paging })
 }
 
@@ -285,7 +287,7 @@ async fn everything_comes_first_if_it_has_to_be_safe() {
         objects: None,
         is_safe: true,
     };
-    let mut serving = offers.offer(PAGES, NodeId(2), offer);
+    let mut serving = offers.offer(PAGES, NodeId(2), ready(Ok(offer)));
     let [near, far] = MeshStream::pair(SOURCE, Topic::Processes);
     offers.serve(NodeId(2), PAGES, far);
     let mut incoming = Incoming::over(near);
@@ -324,7 +326,7 @@ async fn child_asks(source: &Guest, working_set: &WorkingSet, window: u64) -> Ve
         objects: None,
         is_safe: false,
     };
-    let _serving = offers.offer(PAGES, NodeId(2), offer);
+    let _serving = offers.offer(PAGES, NodeId(2), ready(Ok(offer)));
     let [mut near, far] = MeshStream::pair(SOURCE, Topic::Processes);
     offers.serve(NodeId(2), PAGES, far);
     let want = PageFrame::Want(window..window + WINDOW_BYTES).encode();
@@ -357,7 +359,7 @@ async fn of_a_draft_s_pages_only_the_changed_travel() {
         objects: None,
         is_safe: true,
     };
-    let _serving = offers.offer(PAGES, NodeId(2), offer);
+    let _serving = offers.offer(PAGES, NodeId(2), ready(Ok(offer)));
     let [near, far] = MeshStream::pair(SOURCE, Topic::Processes);
     offers.serve(NodeId(2), PAGES, far);
     assert_eq!(Incoming::over(near).stage(|_, _| Ok(())).await, Ok(WINDOW_BYTES));
@@ -388,7 +390,7 @@ async fn what_is_not_offered_is_not_served() {
         objects: None,
         is_safe: false,
     };
-    let serving = offers.offer(PAGES, NodeId(2), source);
+    let serving = offers.offer(PAGES, NodeId(2), ready(Ok(source)));
     let other = PagesHeader { member: 1, ..PAGES };
     for (from, pages) in [(NodeId(3), PAGES), (NodeId(2), other)] {
         let [near, far] = MeshStream::pair(SOURCE, Topic::Processes);

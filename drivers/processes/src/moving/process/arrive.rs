@@ -47,6 +47,9 @@ use tokio::sync::oneshot;
 const RESTORE_WAIT: Duration = Duration::from_secs(600);
 const HUGE_PAGE_BYTES: u64 = 2 << 20;
 
+/// What is done if and when only a few threads are left to make of a process whose pages follow.
+pub(crate) type Nearly = Box<dyn FnOnce() + Send + Sync>;
+
 /// A process that is complete here and does not run. Dropping it ends the host process; it never was
 /// here.
 pub(crate) struct Arrival {
@@ -81,14 +84,14 @@ impl Arrival {
     /// Why it cannot live here; nothing has changed then.
     pub(crate) async fn prepare(
         node: &Arc<Node>,
-        from: NodeId,
-        pages: PagesHeader,
+        (from, pages): (NodeId, PagesHeader),
         record: &ProcessRecord,
         image: ResidentImage,
         objects: Arc<Made>,
         laid: Option<Laid>,
+        nearly: Option<Nearly>,
     ) -> Result<Arrival, Refusal> {
-        let making = Maker::new(node, record, image, objects, None)?;
+        let making = Maker { nearly, ..Maker::new(node, record, image, objects, None)? };
         let pages = open_pages(node, from, pages);
         let made = tokio::time::timeout(PREPARE_WAIT_MAX, making.make(from, pages, laid));
         made.await.unwrap_or(Err(Refusal::TooSlow))
@@ -229,6 +232,11 @@ pub(crate) struct Arriving {
 }
 
 impl Arriving {
+    /// Has the pages come that it has not touched, too.
+    pub(crate) fn ask_for_rest(&self) {
+        self.paging.iter().for_each(Paging::set_running);
+    }
+
     /// Waits for the last page; bytes that came since [`Arrival::release`].
     ///
     /// # Errors
@@ -266,6 +274,7 @@ struct Maker {
     objects: Arc<Made>,
     /// What an image does not hold.
     given: Option<Arc<Given>>,
+    nearly: Option<Nearly>,
 }
 
 /// What is left to do with the descriptors of a shell that has them.
@@ -314,6 +323,7 @@ impl Maker {
             high_fds: Vec::new(),
             objects,
             given,
+            nearly: None,
         })
     }
 
@@ -329,7 +339,7 @@ impl Maker {
         let copied = if image.common.objects.is_empty() { 0 } else { self.objects.copied_bytes() };
         let filled = laid.as_ref().filter(|laid| laid.is_filled);
         let filled = filled.and_then(|laid| held_by(laid.shell.hall.host_pid)).unwrap_or(0);
-        let room = node.hold_room(image.held_bytes.saturating_sub(copied + filled))?;
+        let lacking = image.held_bytes.saturating_sub(copied + filled);
         let has_huge_pages = laid.as_ref().is_none_or(|laid| laid.is_filled);
         let shell = async {
             match laid {
@@ -371,18 +381,21 @@ impl Maker {
         };
         let filling = async { filling.await.unwrap_or(Err(Refusal::Ended)) };
         let furnishing = self.furnish(&shell, rebuilt?);
-        let (Furnished { table, relays, late, locks }, (bytes, pages)) =
-            tokio::try_join!(biased; furnishing, filling)?;
+        // In this order: the shell works meanwhile, and no page comes without room.
+        let room = async { node.hold_room(lacking) };
+        let (Furnished { table, relays, late, locks }, room, (bytes, pages)) =
+            tokio::try_join!(biased; furnishing, room, filling)?;
         let (own, are_alike) = (shell.capabilities, image.all_rights().count() == 1);
         let filled = Instant::now();
         let pid = image.threads.first().map_or(Pid::INIT, |first| first.tid);
-        let paging = match fault {
-            Some(fault) => postcopy::page_in(&node, pid, pages, fault, &image.late)?,
+        let (paging, serve) = match fault {
+            Some(fault) => Some(postcopy::page_in(&node, pid, pages, fault, &image.late)?),
             None => {
                 pages.finish();
-                Unreleased::default()
+                None
             }
-        };
+        }
+        .unzip();
         let mut closing = Batch::default();
         if are_alike {
             restore::open_up(&mut closing, &image);
@@ -390,14 +403,22 @@ impl Maker {
         let left = Late::after(&late, hall.host_pid).map_err(|e| host(e, "reading epoll sets"))?;
         restore::late_descriptors(&mut closing, hall.host_pid, &left);
         protections::set(&mut closing, &image);
-        let members = self.resume_threads(&hall, closing, (!are_alike).then_some(own)).await?;
+        let nearly = self.nearly.take().filter(|_| self.is_nearly_ready());
+        let resuming = self.resume_threads(&hall, closing, (!are_alike).then_some(own));
+        let meanwhile = async {
+            nearly.into_iter().for_each(|announce| announce());
+            let serving = async { Some(serve?.await) };
+            let (exe, served) = tokio::join!(exe, serving);
+            served.transpose().map(|_| exe)
+        };
+        let (members, exe) = tokio::try_join!(biased; resuming, meanwhile)?;
         self.give_pending(&hall, &members).await?;
         tracing::debug!(
             pid = %members[0].tid, %from, bytes, shell = ?(spawned - started),
             map = ?(mapped - spawned),
             pages = ?(filled - mapped), threads = ?filled.elapsed(), "a process is prepared"
         );
-        let exe = match exe.await {
+        let exe = match exe {
             None if from != node.id => node.copy_program(from, pid, false).await,
             exe => exe,
         };
@@ -417,7 +438,7 @@ impl Maker {
             table,
             relays,
             bytes: bytes_ahead + bytes,
-            paging,
+            paging: paging.unwrap_or_default(),
             locks,
             room,
             objects: self.objects,
@@ -467,7 +488,8 @@ impl Maker {
             sigio::set(&mut batch, node.id, hall.host_pid, &image);
         }
         let clock = clocks::read(batch.room(1, 16));
-        let outcomes = self.run_batch(hall, batch).await?;
+        let watching = async { node.watch_all(&table) };
+        let outcomes = tokio::join!(biased; self.run_batch(hall, batch), watching).0?;
         if let Some(written) = written {
             written.close().await;
         }

@@ -13,12 +13,12 @@ use super::pending::{Member, Pending, status_of};
 use crate::config::LocksLeaving;
 use crate::moving::control::source::gone_is_ended;
 use crate::moving::memory::dirty_tracking::Copied;
-use crate::moving::memory::draft::Draft;
-use crate::moving::memory::mappings::areas_of;
+use crate::moving::memory::draft::{Compared, Draft};
+use crate::moving::memory::mappings::{self, areas_of};
 use crate::moving::memory::patterns::Likeness;
 use crate::moving::memory::postcopy::ARRIVING_WAIT;
 use crate::moving::memory::smaps::Area;
-use crate::moving::pager::{PageSource, PagingEnd, Serving, WorkingSet};
+use crate::moving::pager::{PagingEnd, Serving, WorkingSet};
 use crate::moving::parked::hall::Hall;
 use crate::moving::parked::script::{Outcome, Particulars, Script, host};
 use crate::moving::sharing::objects::Objects;
@@ -33,7 +33,7 @@ use dunix_wire::processes::{Credentials, PagesHeader, Refusal};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::task::JoinSet;
+use tokio::task::{JoinHandle, JoinSet};
 
 /// How long the threads of a process may take to park.
 pub(crate) const FREEZE_WAIT: Duration = Duration::from_millis(200);
@@ -81,6 +81,8 @@ pub(crate) struct Frozen {
     serving: Option<Serving>,
     /// Its parent's, if it leaves as a child that fork(2) has made.
     working_set: Option<WorkingSet>,
+    /// Which pages of its draft have changed.
+    comparing: Option<JoinHandle<Compared>>,
     locks: Option<LocksLeaving>,
     is_settled: bool,
 }
@@ -136,7 +138,7 @@ impl Node {
         }
         let hall = self.halls.open(host_pid, pinned, false).ok_or(Refusal::AlreadyMoving)?;
         // On an error the process goes on when `frozen` is dropped.
-        let frozen = Frozen {
+        let mut frozen = Frozen {
             node: self.clone(),
             pid,
             hall,
@@ -153,6 +155,7 @@ impl Node {
             offer: None,
             serving: None,
             working_set: None,
+            comparing: None,
             locks: None,
             is_settled: false,
         };
@@ -168,10 +171,12 @@ impl Node {
         if is_stopped && !self.with(|state, _| state.table.rouse(pid)) {
             return Err(Refusal::Stopped { signal: SIGSTOP });
         }
+        let tasks = tasks_of(host_pid)?;
+        frozen.since = Instant::now();
         let epoch = self.arena.begin_park(slot);
         let (within, turn) = (FREEZE_WAIT, RUNNABLE_WAIT);
         let mut freezing = Freezing { frozen, epoch, asked: BTreeSet::new(), within, turn };
-        freezing.ask(&tasks_of(host_pid)?);
+        freezing.ask(&tasks);
         self.brief_children.release(pid);
         if is_stopped {
             super::stopped::rouse(host_pid);
@@ -297,6 +302,19 @@ impl Frozen {
         Some(Likeness { family, areas: self.areas.clone(), is_marked: self.is_marked, users })
     }
 
+    /// Has another thread compare it with the draft that its [image](Frozen::image) is going to get, unless one does: that takes as long as all else. Not while
+    /// requests of io_submit(2) may write.
+    pub(crate) fn compare_ahead(&mut self, draft: &Arc<Draft>) {
+        if self.comparing.is_none() && !self.has_aio() {
+            self.comparing = Some(self.compare(draft.clone()));
+        }
+    }
+
+    fn compare(&self, draft: Arc<Draft>) -> JoinHandle<Compared> {
+        let (host_pid, is_forked) = (self.hall.host_pid, self.working_set.is_some());
+        self.node.runtime.spawn_blocking(move || draft.compare(host_pid, is_forked))
+    }
+
     /// Describes it for a node, as [`Member::image`](dunix_wire::processes::Member) wants it, and
     /// from then on serves its pages to that node. Once for each `Frozen`. `is_safe`: all pages go
     /// before it runs there. `objects`: what it shares with the others that `pages` names with it. `draft`: what that node has of it;
@@ -313,6 +331,8 @@ impl Frozen {
         let flushed = node.flush_for_departure(self.pid);
         let (draft, copied) = self.look_at_tracked(draft).await;
         let is_safe = is_safe || draft.as_ref().is_some_and(|draft| draft.tracked.is_some());
+        let begun = self.comparing.take();
+        let comparing = draft.clone().map(|draft| begun.unwrap_or_else(|| self.compare(draft)));
         let runtime = &node.runtime;
         let looking = {
             let (node, objects) = (node.clone(), objects.clone());
@@ -322,13 +342,11 @@ impl Frozen {
         let looking_at_memory = {
             let (node, objects, draft) = (node.clone(), objects.clone(), draft.clone());
             let (host_pid, areas) = (self.hall.host_pid, self.areas.clone());
-            let (is_marked, is_forked) = (self.is_marked, self.working_set.is_some());
+            let is_marked = self.is_marked;
             self.node.runtime.spawn_blocking(move || {
                 let known = (&*areas, draft.as_deref().filter(|_| !is_marked));
-                let memory = image::look_at_memory(&node, host_pid, &objects, known, is_safe)?;
-                let compared =
-                    draft.map(|draft| draft.compare(host_pid, is_forked)).unwrap_or_default();
-                Ok((memory, compared, (pages.member == 0).then(|| objects.lacking())))
+                let memory = mappings::describe(&node, host_pid, &objects, known)?;
+                Ok((memory, (pages.member == 0).then(|| objects.lacking())))
             })
         };
         let said = async {
@@ -343,13 +361,12 @@ impl Frozen {
         let (said, looked) = tokio::join!(biased; said, looking);
         let looked = looked.unwrap_or(Err(Refusal::ShuttingDown));
         let memory = looking_at_memory.await.unwrap_or(Err(Refusal::ShuttingDown));
-        let ((said, statuses), looked, (memory, mut compared, shared)) = (said?, looked?, memory?);
+        let ((said, statuses), looked, (memory, shared)) = (said?, looked?, memory?);
         flushed.await;
         if looked.is_owner() {
             // Its next node makes up only for what has become ready after that look.
             self.pending.take_again(&node, &self.hall, &self.members).await?;
         }
-        compared.copied = copied;
         self.status = statuses.first().cloned().unwrap_or_default();
         let taken = Instant::now();
         let subject = image::Subject {
@@ -364,11 +381,11 @@ impl Frozen {
             is_safe,
             objects: objects.clone(),
             shared,
-            draft: draft.map(|draft| (draft, compared)),
+            draft,
         };
         // Blocks for what the kernel tells at once.
         let described = image::describe(&node, subject, (looked, memory), &said)?;
-        let Described { image, is_drafted, offer, source, locks } = described;
+        let Described { image, is_drafted, offer, pages: mut travelling, locks } = described;
         let body = dunix_wire::encode(&image);
         if body.len() > IMAGE_BYTES_MAX {
             return Err(Refusal::TooLarge { what: "its description is too long".into() });
@@ -380,8 +397,16 @@ impl Frozen {
         );
         self.offer = Some(offer);
         self.locks = locks;
-        self.is_safe = source.is_safe;
-        let source = PageSource { working_set: self.working_set.take(), ..source };
+        self.is_safe = travelling.source.is_safe;
+        travelling.source.working_set = self.working_set.take();
+        let source = async move {
+            let mut compared = match comparing {
+                Some(comparing) => comparing.await.map_err(|_| Errno::CANCELED)?,
+                None => Compared::default(),
+            };
+            compared.copied = copied;
+            travelling.find(compared)
+        };
         self.serving = Some(node.offers.offer(pages, to, source));
         Ok((body, is_drafted))
     }
@@ -585,6 +610,7 @@ impl Drop for Frozen {
             offer: self.offer.take(),
             serving: None,
             working_set: None,
+            comparing: None,
             locks: None,
             is_settled: false,
         };

@@ -6,11 +6,11 @@ use super::removed_cwd::{self, Removed};
 use crate::config::LocksLeaving;
 use crate::host::Status;
 use crate::moving::descriptors::thread_files;
+use crate::moving::memory::dirty_tracking::Pages;
 use crate::moving::memory::draft::{Compared, Draft};
-use crate::moving::memory::mappings::{self, Mapped};
-use crate::moving::memory::pages::{self, is_shims};
+use crate::moving::memory::mappings::{self, Look, Mapped};
 use crate::moving::memory::smaps::Area;
-use crate::moving::memory::{policies, postcopy, protections};
+use crate::moving::memory::{pages, policies, postcopy, protections};
 use crate::moving::pager::PageSource;
 use crate::moving::parked::hall::Hall;
 use crate::moving::parked::script::Script;
@@ -41,9 +41,33 @@ pub(crate) struct Described {
     /// The target keeps what it has of it.
     pub(crate) is_drafted: bool,
     pub(crate) offer: Offer,
-    pub(crate) source: PageSource,
+    pub(crate) pages: Travelling,
     /// What it has locked counts as leaving.
     pub(crate) locks: Option<LocksLeaving>,
+}
+
+/// The pages of a described process, as far as its image tells of them. What takes a look at them is found while that is on its way.
+pub(crate) struct Travelling {
+    pub(crate) source: PageSource,
+    /// Where those may be that it needs to run.
+    looks: Vec<Look>,
+    /// What the target has of it, and which of those pages it keeps.
+    draft: Option<(Arc<Draft>, Pages)>,
+    /// See [`Subject::shared`].
+    shared: Vec<Range<u64>>,
+}
+
+impl Travelling {
+    /// Finds the rest; `compared`: with the draft.
+    pub(crate) fn find(self, compared: Compared) -> Result<PageSource, Errno> {
+        let Travelling { mut source, looks, draft, shared } = self;
+        source.needed.extend(pages::source_of(source.process, looks.iter(), false)?.needed);
+        if let Some((draft, kept)) = draft {
+            draft.complete(&kept, compared, &mut source);
+        }
+        source.needed.extend(shared);
+        Ok(source)
+    }
 }
 
 /// What the host and the tree say of what a process uses, whether or not it runs scripts meanwhile.
@@ -107,33 +131,6 @@ pub(crate) fn look(
     Ok(Looked { offer, undrained, root, root_inode, cwd, cwd_inode, cwd_removed, program })
 }
 
-/// The memory of a process, but for the pages that the shim writes to while it runs scripts.
-pub(crate) struct Memory {
-    mapped: Mapped,
-    source: PageSource,
-}
-
-/// Looks at the memory of a frozen process; `known` as for [`mappings::describe`]. Blocks on the tree.
-///
-/// # Errors
-/// What of it cannot move.
-pub(crate) fn look_at_memory(
-    node: &Node,
-    host_pid: u32,
-    objects: &Objects,
-    known: (&[Area], Option<&Draft>),
-    is_safe: bool,
-) -> Result<Memory, Refusal> {
-    let mapped = mappings::describe(node, host_pid, objects, known)?;
-    let own = mapped.looks.iter().filter(|look| !is_shims(look.range.start));
-    let source = pages::source_of(host_pid, own, is_safe).map_err(not_found)?;
-    Ok(Memory { mapped, source })
-}
-
-fn not_found(errno: Errno) -> Refusal {
-    super::freeze::host_or_end(errno, "looking for its pages")
-}
-
 /// What is described.
 pub(crate) struct Subject {
     pub(crate) pid: Pid,
@@ -154,7 +151,7 @@ pub(crate) struct Subject {
     /// Where pages of them are that travel, if it is the first of those that move as one: they go with it.
     pub(crate) shared: Option<Vec<Range<u64>>>,
     /// What the target has of it.
-    pub(crate) draft: Option<(Arc<Draft>, Compared)>,
+    pub(crate) draft: Option<Arc<Draft>>,
 }
 
 /// What only the process itself can ask its kernel.
@@ -209,14 +206,13 @@ pub(crate) async fn ask_kernel(
 pub(crate) fn describe(
     node: &Arc<Node>,
     mut subject: Subject,
-    (looked, memory): (Looked, Memory),
+    (looked, mapped): (Looked, Mapped),
     said: &Said,
 ) -> Result<Described, Refusal> {
     let host_pid = subject.hall.host_pid;
     let reading = |errno| super::freeze::host_or_end(errno, "reading about it");
     let Looked { mut offer, undrained, root, root_inode, cwd, cwd_inode, cwd_removed, program } =
         looked;
-    let Memory { mapped, mut source } = memory;
     let status = subject.statuses.first().ok_or(Refusal::Ended)?;
     let stat = stat_of(host_pid, host_pid)?;
     let Mapped { mappings, kernel, looks } = mapped;
@@ -230,16 +226,15 @@ pub(crate) fn describe(
     let parked = records_of(&subject).map_err(reading)?;
     let auxv = dunix_linux::read_bytes(format!("/proc/{host_pid}/auxv")).map_err(unread)?;
     let memory = layout_of(&stat, said.heap_end, auxv).ok_or(reading(Errno::SRCH))?;
-    source.needed.extend(postcopy::touched_at_once(&parked, &memory.shown(), &looks));
-    let of_shim = looks.iter().filter(|look| is_shims(look.range.start));
-    let of_shim = pages::source_of(host_pid, of_shim, subject.is_safe).map_err(not_found)?;
-    source.needed.extend(of_shim.needed);
-    let is_drafted = subject.draft.take().is_some_and(|(draft, compared)| {
-        draft.complete((&mappings, &kernel), compared, &mut source)
-    });
+    let touched = postcopy::touched_at_once(&parked, &memory.shown(), &looks);
+    let (following, looks): (Vec<_>, Vec<_>) = looks.into_iter().partition(pages::follows);
+    let rest = following.into_iter().map(|look| look.range).collect();
+    let mut source =
+        PageSource { is_safe: subject.is_safe, ..PageSource::safe(host_pid, touched, rest) };
+    let draft = subject.draft.take();
+    let draft = draft.and_then(|it| it.kept_by(&mappings, &kernel).map(|kept| (it, kept)));
     let is_first = subject.shared.is_some();
-    let common = if let Some(shared) = subject.shared.take() {
-        source.needed.extend(shared);
+    let common = if is_first {
         source.objects = Some(subject.objects.clone());
         subject.objects.common()
     } else {
@@ -307,7 +302,9 @@ pub(crate) fn describe(
         keys: parked.iter().fold(0, |keys, thread| keys | thread.keys),
     };
     offer.announce();
-    Ok(Described { image, is_drafted, offer, source, locks: leaving })
+    let (is_drafted, shared) = (draft.is_some(), subject.shared.unwrap_or_default());
+    let pages = Travelling { source, looks, draft, shared };
+    Ok(Described { image, is_drafted, offer, pages, locks: leaving })
 }
 
 pub(crate) fn refusal_of(error: Unmovable) -> Refusal {

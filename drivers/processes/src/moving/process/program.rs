@@ -33,17 +33,18 @@ pub(super) fn readable(node: &Node, pid: Pid) -> Option<Arc<OwnedFd>> {
     reads.then_some(exe)
 }
 
-/// Begins to open the very file that was described, as a shell sees the tree now; none if its name has become another's on the way.
+/// Opens the very file that was described, as a shell sees the tree at this call; none if its name has become another's on the way.
 pub(super) fn open(
     node: &Node,
     host_pid: u32,
     program: Option<MappedFile>,
 ) -> impl Future<Output = Option<Arc<OwnedFd>>> + use<> {
-    let opening = program.and_then(|MappedFile { path, inode }| {
+    let runtime = node.runtime.clone();
+    let open = program.and_then(|MappedFile { path, inode }| {
         let image = FileImage { path, inode: inode?, flags: OFlags::NONBLOCK.bits(), offset: 0 };
         let meant = Some(node.arena.meant(image.inode)).filter(|meant| meant.device.is_some())?;
         let root = root_of(host_pid).ok()?;
-        Some(node.runtime.spawn_blocking(move || open_again(&image, meant, &root).ok()))
+        Some(move || open_again(&image, meant, &root).ok())
     });
-    async { opening?.await.ok()?.map(Arc::new) }
+    async move { runtime.spawn_blocking(open?).await.ok()?.map(Arc::new) }
 }

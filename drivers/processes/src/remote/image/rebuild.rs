@@ -110,10 +110,12 @@ impl Node {
                 }
             }
         }
-        for (object, mirror) in rebuilt.table.mirrors() {
-            self.watch(object, mirror);
-        }
         Ok(rebuilt)
+    }
+
+    /// Has the homes of what was [rebuilt](Node::rebuild) tell when it is ready.
+    pub(crate) fn watch_all(&self, table: &RemoteTable) {
+        table.mirrors().for_each(|(object, mirror)| self.watch(object, mirror));
     }
 }
 

@@ -13,6 +13,7 @@ use dunix_guest_abi::moving::{
     ARRIVAL_STACK_BYTES, ARRIVAL_STACKS_MAX, RESUME_PROCESS, SCRIPT_DATA_BYTES, SCRIPT_RESUME,
 };
 use dunix_ids::Pid;
+use dunix_linux::identity::LIMITS;
 use dunix_wire::processes::Refusal;
 use dunix_wire::processes::resident::{PROCESSORS_BYTES_MAX, ThreadImage};
 
@@ -20,8 +21,30 @@ use dunix_wire::processes::resident::{PROCESSORS_BYTES_MAX, ThreadImage};
 const THREAD_CALLS: usize = 8;
 const THREAD_BYTES: usize = PROCESSORS_BYTES_MAX + 64;
 const _: () = assert!(ARRIVAL_STACKS_MAX * THREAD_BYTES as u64 <= SCRIPT_DATA_BYTES);
+/// So many threads are made in about the time of a word to the source and back.
+const FEW_THREADS: usize = 8;
+/// What the first thread's last script has besides: its limits, and its own resuming.
+const LAST_CALLS: usize = THREAD_CALLS + LIMITS + 1;
+const LAST_BYTES: usize = THREAD_BYTES + 32 * LIMITS;
 
 impl Maker {
+    /// Whether what is left to do here is brief, and the process depends on this node for much longer anyway: until its last page has come.
+    pub(super) fn is_nearly_ready(&self) -> bool {
+        !self.image.late.is_empty()
+            && self.image.program.is_some()
+            && self.has_plain_threads()
+            && self.pending().is_empty()
+    }
+
+    /// Whether they are few, nothing names them, and the limits of the process cannot keep one from becoming what it was.
+    fn has_plain_threads(&self) -> bool {
+        let image = &self.image;
+        image.threads.len() <= FEW_THREADS
+            && image.threads.iter().all(|thread| thread.nice == 0 && thread.policy == 0)
+            && image.timers.posix.is_empty()
+            && !image.descriptors.iter().any(thread_files::is_deferred)
+    }
+
     /// Makes the further threads and lets all resume, the first one last: it makes the others. `own`: the capabilities of the shell, if
     /// the first one has them still. No thread has them when any resumes: that goes by the process's memory, and could write scripts.
     /// `batch`: what the first one does before anything else.
@@ -41,9 +64,13 @@ impl Maker {
             let what = format!("more than {at_once} threads have other rights than the first");
             return Err(Refusal::TooLarge { what });
         }
+        // These resume beside the first one, by its script.
+        let is_one_script = own.is_none() && self.has_plain_threads() && self.high_fds.is_empty();
+        let beside = if is_one_script { std::mem::take(&mut further) } else { Vec::new() };
         for group in further.chunks(at_once) {
             hall.expect_parked(members.len() + group.len());
-            let making = self.clone_threads(hall, std::mem::take(&mut batch), group, own.is_none());
+            let calls = self.spawn_threads(&mut batch, group, own.is_none());
+            let making = self.await_threads(hall, std::mem::take(&mut batch), group, &calls);
             let made: Vec<_> = group.iter().copied().zip(making.await?).collect();
             if let Some(own) = own.take() {
                 self.take_rights(hall, &made, own).await?;
@@ -56,10 +83,16 @@ impl Maker {
             members.extend(made.into_iter().map(|(it, host_tid)| Member { tid: it.tid, host_tid }));
         }
         self.open_thread_files(hall, &mut batch, &members).await?;
-        restore::thread(batch.room(THREAD_CALLS, THREAD_BYTES), &self.image, first);
         let host_tid =
             |tid| members.iter().find(|member| member.tid == tid).map(|member| member.host_tid);
         self.create_timers(hall, host_tid).await?;
+        hall.expect_parked(threads.len());
+        batch.room(
+            beside.len() * THREAD_CALLS + LAST_CALLS,
+            beside.len() * THREAD_BYTES + LAST_BYTES,
+        );
+        let calls = self.spawn_threads(&mut batch, &beside, true);
+        restore::thread(batch.room(THREAD_CALLS, THREAD_BYTES), &self.image, first);
         // What waits may be more than the limits allow.
         if self.pending().is_empty() {
             restore::limits(&mut batch, &self.image);
@@ -67,7 +100,8 @@ impl Maker {
         let script = batch.room(1, 8 * self.high_fds.len());
         let high = if self.high_fds.is_empty() { 0 } else { script.put_words(&self.high_fds) };
         script.must("resuming", SCRIPT_RESUME, [first.record, RESUME_PROCESS, high, 0, 0, 0]);
-        self.run_batch(hall, batch).await?;
+        let made = beside.iter().zip(self.await_threads(hall, batch, &beside, &calls).await?);
+        members.extend(made.map(|(it, host_tid)| Member { tid: it.tid, host_tid }));
         Ok(members)
     }
 
@@ -138,14 +172,13 @@ impl Maker {
         script.must("resuming a thread", SCRIPT_RESUME, [thread.record, 0, 0, 0, 0, 0]);
     }
 
-    /// Makes threads, which may `resume` at once, side by side; returns their host numbers.
-    async fn clone_threads(
+    /// Adds the making of threads, which may `resume` at once, side by side; returns those calls.
+    fn spawn_threads(
         &self,
-        hall: &Hall,
-        mut batch: Batch,
+        batch: &mut Batch,
         threads: &[&ThreadImage],
         resume: bool,
-    ) -> Result<Vec<u32>, Refusal> {
+    ) -> Vec<usize> {
         let script = batch.room(threads.len() * THREAD_CALLS, threads.len() * THREAD_BYTES);
         let spawn = |(number, thread): (u64, &&ThreadImage)| {
             let top = ARRIVAL_STACKS + number * ARRIVAL_STACK_BYTES;
@@ -155,10 +188,23 @@ impl Maker {
                 }
             })
         };
-        let calls: Vec<usize> = (2..).zip(threads).map(spawn).collect();
+        (2..).zip(threads).map(spawn).collect()
+    }
+
+    /// Runs scripts of which the last makes threads by these calls; returns their host numbers when all wait.
+    async fn await_threads(
+        &self,
+        hall: &Hall,
+        mut batch: Batch,
+        threads: &[&ThreadImage],
+        calls: &[usize],
+    ) -> Result<Vec<u32>, Refusal> {
         let script = batch.0.pop().ok_or(Refusal::Protocol)?;
         self.run_batch(hall, batch).await?;
         let outcome = self.node.run_script(hall, FIRST, &script, &self.particulars).await?;
+        if threads.is_empty() {
+            return Ok(Vec::new());
+        }
         let made = calls.iter().map(|&call| {
             outcome
                 .value(call)
