@@ -19,6 +19,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("a_family_walks_with_pipes", |lab| follow(lab, PIPES)),
     Scenario::new("a_family_walks_with_sockets", |lab| follow(lab, SOCKETS)),
     Scenario::new("a_shutdown_outlasts_an_exec", |lab| follow(lab, SHUT)),
+    Scenario::new("what_is_sent_from_afar_becomes_ready", |lab| follow(lab, PASSED)),
     Scenario::new("a_walk_alone_shows_no_move", |lab| {
         FEW.into_iter().try_for_each(|(theme, seed)| compare(lab, theme, seed))
     }),
@@ -58,6 +59,7 @@ const SOURCES: &[(&str, &str)] = sources![
 const PIPES: &str = include_str!("../programs/walks/kept/pipes.txt");
 const SOCKETS: &str = include_str!("../programs/walks/kept/sockets.txt");
 const SHUT: &str = include_str!("../programs/walks/kept/shut.txt");
+const PASSED: &str = include_str!("../programs/walks/kept/passed.txt");
 const WALKED: &str = include_str!("walked.py");
 /// Walks that are always taken, with seeds that the others do not have. They are drawn each time, since kernels answer them differently.
 const FEW: [(&str, u32); 3] = [("memory", 640), ("objects", 740), ("settings", 840)];

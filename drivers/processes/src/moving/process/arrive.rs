@@ -488,8 +488,7 @@ impl Maker {
             sigio::set(&mut batch, node.id, hall.host_pid, &image);
         }
         let clock = clocks::read(batch.room(1, 16));
-        let watching = async { node.watch_all(&table) };
-        let outcomes = tokio::join!(biased; self.run_batch(hall, batch), watching).0?;
+        let outcomes = self.run_batch(hall, batch).await?;
         if let Some(written) = written {
             written.close().await;
         }

@@ -77,7 +77,6 @@ impl Node {
         let rebuilt = self.rebuild(owner, &image.descriptors, None).map_err(LaunchError::Table)?;
         // An image keeps no descriptor that is to be closed on exec, and no epoll set.
         let Rebuilt { descriptors, numbers, opens, mut table, relays, late: _ } = rebuilt;
-        self.watch_all(&table);
         table.must_drain(&self.homes, self.id, image.undrained);
         let limits = (0_u32..).zip(&image.rlimits);
         // A root is searched for where it starts; an exec has found its program already.

@@ -77,7 +77,7 @@ enum Place {
 }
 
 impl Node {
-    /// Makes what the images describe; [`Errno::PROTO`] if they make no sense.
+    /// Makes what the images describe, and has the homes of objects tell when they are ready; [`Errno::PROTO`] if they make no sense.
     pub(crate) fn rebuild(
         &self,
         owner: Owner,
@@ -110,12 +110,10 @@ impl Node {
                 }
             }
         }
+        for (object, mirror) in rebuilt.table.mirrors() {
+            self.watch(object, mirror);
+        }
         Ok(rebuilt)
-    }
-
-    /// Has the homes of what was [rebuilt](Node::rebuild) tell when it is ready.
-    pub(crate) fn watch_all(&self, table: &RemoteTable) {
-        table.mirrors().for_each(|(object, mirror)| self.watch(object, mirror));
     }
 }
 
