@@ -14,7 +14,7 @@
 //!
 //! target: Preparing --Ready--> Prepared --Commit--> Adopting --Adopted--> Running --last page--> Ended
 //!            |                    |                     |                    `--no more pages--> killed, Ended
-//!            |--failed            |--failed             `--cannot--> Ended (refused)
+//!            |--failed            |--failed             `--failed--> Ended (refused)
 //!            |  --> Ended         |  --> Ended (refused)
 //!            `--closed, source's -´--> forgotten             Ended --closed, source's death--> forgotten
 //!                death
@@ -92,12 +92,10 @@ pub enum Input {
     Offered { from: NodeId, id: MoveId, order: u64, pids: Vec<Pid> },
     /// Target: everything is ready.
     Ready { id: MoveId },
-    /// Target: it cannot be made ready, or what was ready has ended.
+    /// Target: they cannot be made ready or taken in, or what was ready has ended. None of them has run here; the source may have decided.
     Failed { id: MoveId, refusal: Refusal },
     /// Target: the answer to [`Effect::Adopt`]. `bytes` of pages are here; `is_whole` if that is all.
     Adopted { id: MoveId, bytes: u64, is_whole: bool },
-    /// Target: the other answer.
-    CannotAdopt { id: MoveId, refusal: Refusal },
     /// Target: so many bytes came after the adoption, and they were the last (or the process has
     /// ended and needs none). `lost`: who was killed for pages that did not come.
     Whole { id: MoveId, bytes: u64, lost: Vec<Pid> },
@@ -132,7 +130,7 @@ pub enum Effect {
     /// Target: make everything ready; answer [`Input::Ready`] or [`Input::Failed`].
     Prepare { id: MoveId, from: NodeId, pids: Vec<Pid> },
     /// Target: take them into the process table and let them run; answer [`Input::Adopted`] or
-    /// [`Input::CannotAdopt`].
+    /// [`Input::Failed`].
     Adopt { id: MoveId, from: NodeId, pids: Vec<Pid> },
     /// Target: what was prepared is void; it never ran.
     Discard { id: MoveId, pids: Vec<Pid> },
@@ -266,7 +264,6 @@ impl Migration {
             Input::Ready { id } => self.handle_ready(id),
             Input::Failed { id, refusal } => self.handle_failed(id, refusal),
             Input::Adopted { id, bytes, is_whole } => self.handle_adopted(id, bytes, is_whole),
-            Input::CannotAdopt { id, refusal } => self.handle_cannot_adopt(id, refusal),
             Input::Whole { id, bytes, lost } => self.handle_whole(id, bytes, lost),
             Input::Message { from, message } => self.handle_message(from, message),
             Input::NodeDown { node } => self.handle_node_down(node),

@@ -214,7 +214,7 @@ impl State {
         self.tasks.remove(&(node, Task::Adopt(id)));
         if !self.hosts.remove(&(node, Host::Ready(id))) {
             // It ended while it was being taken in.
-            return self.step(node, Input::CannotAdopt { id, refusal: Refusal::Ended });
+            return self.step(node, Input::Failed { id, refusal: Refusal::Ended });
         }
         self.hosts.insert((node, Host::Runs));
         if !is_whole {
@@ -228,13 +228,9 @@ impl State {
         let refusal = Refusal::TargetFull;
         match task {
             Task::Pack(id) => self.step(node, Input::NotPacked { id, refusal }),
-            Task::Prepare(id) => {
+            Task::Prepare(id) | Task::Adopt(id) => {
                 self.hosts.remove(&(node, Host::Ready(id)));
                 self.step(node, Input::Failed { id, refusal });
-            }
-            Task::Adopt(id) => {
-                self.hosts.remove(&(node, Host::Ready(id)));
-                self.step(node, Input::CannotAdopt { id, refusal });
             }
             // Pages fail with their donor only.
             Task::Fetch(_) => {}

@@ -93,7 +93,7 @@ impl Migration {
         let older = self.incoming.iter().filter(|(other, i)| **other != id && is_void(i));
         let older: Vec<MoveId> = older.map(|(id, _)| *id).collect();
         for id in older {
-            self.refuse_prepared(id, Refusal::AlreadyMoving);
+            self.handle_failed(id, Refusal::AlreadyMoving);
         }
     }
 
@@ -108,14 +108,11 @@ impl Migration {
     }
 
     pub(crate) fn handle_failed(&mut self, id: MoveId, refusal: Refusal) {
-        self.refuse_prepared(id, refusal);
-    }
-
-    fn refuse_prepared(&mut self, id: MoveId, refusal: Refusal) {
         let Some(incoming) = self.incoming.get(&id) else { return };
-        if matches!(incoming.phase, Phase::Preparing | Phase::Prepared) {
+        if matches!(incoming.phase, Phase::Preparing | Phase::Prepared | Phase::Adopting { .. }) {
             self.effects.push(Effect::Discard { id, pids: incoming.pids.clone() });
             self.end(id, MoveMessage::Refused { id, refusal });
+            self.forget_if_source_died(id);
         }
     }
 
@@ -149,15 +146,6 @@ impl Migration {
         self.forget_if_source_died(id);
     }
 
-    pub(crate) fn handle_cannot_adopt(&mut self, id: MoveId, refusal: Refusal) {
-        let Some(incoming) = self.incoming.get(&id) else { return };
-        if let Phase::Adopting { .. } = incoming.phase {
-            self.effects.push(Effect::Discard { id, pids: incoming.pids.clone() });
-            self.end(id, MoveMessage::Refused { id, refusal });
-            self.forget_if_source_died(id);
-        }
-    }
-
     pub(crate) fn handle_whole(&mut self, id: MoveId, bytes: u64, mut lost: Vec<Pid>) {
         if let Some(Incoming { phase: Phase::Running { .. }, killed, .. }) =
             self.incoming.get_mut(&id)
@@ -172,7 +160,7 @@ impl Migration {
         let now = self.now;
         let Some(incoming) = self.incoming.get_mut(&id) else { return };
         match &mut incoming.phase {
-            Phase::Preparing | Phase::Prepared => self.refuse_prepared(id, Refusal::Ended),
+            Phase::Preparing | Phase::Prepared => self.handle_failed(id, Refusal::Ended),
             Phase::Adopting { cut_off } => *cut_off = pids.to_vec(),
             Phase::Running { .. } => self.kill(id, pids),
             Phase::Ended(_) => incoming.repeat = now,

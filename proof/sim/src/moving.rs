@@ -149,7 +149,7 @@ impl World {
             && self.with(node, |table, now| table.adopt_moving(now, from, vec![record])).is_ok();
         if !adopted {
             self.truths.never_arrives(pid, node);
-            return self.step(node, Input::CannotAdopt { id, refusal: Refusal::TargetFull });
+            return self.step(node, Input::Failed { id, refusal: Refusal::TargetFull });
         }
         let truth = self.truths.process(pid);
         assert!(truth.frozen == Some(id) && truth.is_decided, "{pid} runs at two nodes");

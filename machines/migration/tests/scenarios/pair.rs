@@ -59,9 +59,6 @@ impl Stage for Nodes {
             ["adopted", node, id] => {
                 self.at(node, id, out, |id| Input::Adopted { id, bytes: 7, is_whole: false });
             }
-            ["cannot-adopt", node, id] => {
-                self.at(node, id, out, |id| Input::CannotAdopt { id, refusal });
-            }
             ["whole", node, id] => {
                 self.at(node, id, out, |id| Input::Whole { id, bytes: 9, lost: Vec::new() });
             }

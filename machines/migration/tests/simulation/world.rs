@@ -409,7 +409,7 @@ impl World {
             assert!(self.remove(node, pid, Host::Ready(id)), "{pid} is not ready");
         }
         if self.percent(self.plan.failures) {
-            return self.step(node, Input::CannotAdopt { id, refusal: Refusal::TargetFull });
+            return self.step(node, Input::Failed { id, refusal: Refusal::TargetFull });
         }
         self.hosts.extend(pids.iter().map(|pid| (node, *pid, Host::Runs)));
         let is_whole = self.rng.below(2) == 0;

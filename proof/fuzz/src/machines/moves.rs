@@ -83,7 +83,7 @@ fn answers(effect: Effect) -> Option<[Input; 2]> {
         Effect::Prepare { id, .. } => Some([Input::Ready { id }, Input::Failed { id, refusal }]),
         Effect::Adopt { id, .. } => {
             let adopted = Input::Adopted { id, bytes: 1, is_whole: false };
-            Some([adopted, Input::CannotAdopt { id, refusal }])
+            Some([adopted, Input::Failed { id, refusal }])
         }
         _ => None,
     }

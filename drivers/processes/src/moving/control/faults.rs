@@ -16,7 +16,6 @@ pub(super) fn name_of(input: &Input) -> &'static str {
         Input::Ready { .. } => "ready",
         Input::Failed { .. } => "failed",
         Input::Adopted { .. } => "adopted",
-        Input::CannotAdopt { .. } => "cannot-adopt",
         Input::Whole { .. } => "whole",
         Input::NodeDown { .. } => "node-down",
         Input::Cancel { .. } | Input::Tick => "tick",

@@ -71,11 +71,7 @@ impl Node {
         self.forget_laid(id);
         let (arrivals, objects) = match prepared {
             Ok(prepared) => prepared,
-            Err(refusal) => {
-                self.advance_move(Input::Failed { id, refusal: refusal.clone() });
-                // The source may have been told early that they are ready, and have decided.
-                return self.advance_move(Input::CannotAdopt { id, refusal });
-            }
+            Err(refusal) => return self.advance_move(Input::Failed { id, refusal }),
         };
         self.advance_move(Input::Ready { id });
         // Else the arrivals are dropped, and with them the host processes.
@@ -209,7 +205,7 @@ impl Node {
             Ok(())
         });
         if let Err(refusal) = adopted {
-            self.advance_move(Input::CannotAdopt { id, refusal });
+            self.advance_move(Input::Failed { id, refusal });
             return None;
         }
         self.settle_effects();
