@@ -1,28 +1,38 @@
 //! The decoder of movable instructions and the finder of known sites against a disassembler, over the text of libraries and programs of this machine.
 //!
-//! Without `DUNIX_TEST_ALL_TEXT` only a few megabytes are looked at: what every process maps.
+//! Without `DUNIX_TEST_ALL_TEXT` only a few megabytes are looked at: what every process maps. With it a gigabyte may be, and each file is named when its turn comes.
 
 use dunix_shim_core::rewrite::Form;
 use dunix_shim_core::rewrite::decode::{Instruction, movable, relocatable};
 use dunix_shim_core::rewrite::known::{self, Known};
-use std::path::PathBuf;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 /// Instructions that depend on where they are, or on what the shim must see.
 const PLACED: [&str; 9] =
     ["call", "j", "loop", "ret", "syscall", "sysenter", "int", "xbegin", "iret"];
 
+fn is_all_text() -> bool {
+    std::env::var_os("DUNIX_TEST_ALL_TEXT").is_some()
+}
+
+/// Each file by one of its names.
 fn objects() -> Vec<PathBuf> {
     let in_every_process =
         ["/lib64/ld-linux-x86-64.so.2", "/lib/x86_64-linux-gnu/libc.so.6", "/bin/bash"];
     let mut found: Vec<PathBuf> = in_every_process.iter().map(PathBuf::from).collect();
-    if std::env::var_os("DUNIX_TEST_ALL_TEXT").is_some() {
+    if is_all_text() {
         for folder in ["/lib/x86_64-linux-gnu", "/usr/bin", "/usr/sbin"] {
             let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
             found.extend(entries.map(|entry| entry.path()).filter(|path| path.is_file()));
         }
     }
-    found.retain(|path| path.exists());
+    let mut seen = BTreeSet::new();
+    found.retain(|path| path.metadata().is_ok_and(|file| seen.insert((file.dev(), file.ino()))));
     found
 }
 
@@ -36,7 +46,7 @@ fn instruction(line: &str) -> Option<(Vec<u8>, &str)> {
     fields.next().map(str::trim).filter(|text| !text.starts_with('.')).map(|text| (bytes, text))
 }
 
-fn disassembled(object: &PathBuf) -> String {
+fn disassembled(object: &Path) -> String {
     let output = Command::new("objdump")
         .args(["-d", "-w", "--insn-width=16"])
         .arg(object)
@@ -56,8 +66,7 @@ fn has_objdump() -> bool {
 }
 
 /// What the decoder does with all that the disassembler finds; returns how many it may move.
-fn check(object: &PathBuf) -> u64 {
-    let text = disassembled(object);
+fn check_movable(object: &Path, text: &str) -> usize {
     let mut moved = 0;
     for (bytes, text) in text.lines().filter_map(instruction) {
         // What follows must not matter: the worst continuation is one that looks like more of it.
@@ -84,10 +93,9 @@ fn check(object: &PathBuf) -> u64 {
 }
 
 /// Whether each site that is found is an instruction of its kind, between those that its form needs; returns how many they are.
-fn check_known(object: &PathBuf) -> usize {
-    let text = disassembled(object);
+fn check_known(object: &Path, text: &str) -> usize {
     let mut code = Vec::new();
-    let mut starts = std::collections::BTreeMap::new();
+    let mut starts = BTreeMap::new();
     let mut addresses = starts.clone();
     for line in text.lines() {
         let Some((bytes, text)) = instruction(line) else { continue };
@@ -124,19 +132,34 @@ fn check_known(object: &PathBuf) -> usize {
 }
 
 #[test]
-fn every_site_that_is_known_by_its_bytes_is_one() {
-    if has_objdump() {
-        // The members of an archive all begin at address 0, so its branches cannot be followed.
-        let is_linked = |object: &&PathBuf| object.extension().is_none_or(|it| it != "a");
-        let found: usize = objects().iter().filter(is_linked).map(check_known).sum();
-        assert!(found >= 300, "{found}");
+fn movable_instructions_and_known_sites_are_what_the_disassembler_says() {
+    if !has_objdump() {
+        return;
     }
-}
-
-#[test]
-fn every_movable_instruction_is_as_long_as_the_disassembler_says() {
-    if has_objdump() {
-        let moved: u64 = objects().iter().map(check).sum();
-        assert!(moved > 300_000, "{moved}");
-    }
+    let objects = objects();
+    let [next, moved, found] = [0; 3].map(AtomicUsize::new);
+    let work = || {
+        while let at = next.fetch_add(1, Relaxed)
+            && let Some(object) = objects.get(at)
+        {
+            if is_all_text() {
+                // Past the harness, which holds back what a test prints.
+                let line = format!("{} of {}: {}\n", at + 1, objects.len(), object.display());
+                std::io::stderr().write_all(line.as_bytes()).expect("it can be told");
+            }
+            let text = disassembled(object);
+            moved.fetch_add(check_movable(object, &text), Relaxed);
+            // The members of an archive all begin at address 0, so its branches cannot be followed.
+            if object.extension().is_none_or(|it| it != "a") {
+                found.fetch_add(check_known(object, &text), Relaxed);
+            }
+        }
+    };
+    // No more than two: the listing of a compiler's library takes gigabytes.
+    std::thread::scope(|scope| {
+        scope.spawn(work);
+        work();
+    });
+    let (moved, found) = (moved.into_inner(), found.into_inner());
+    assert!(moved > 300_000 && found >= 300, "{moved} instructions, {found} sites");
 }
