@@ -41,6 +41,9 @@
 struct answer { long result; int error; unsigned char bytes[256]; };
 typedef long question(int fd, unsigned char *bytes);
 
+// How many signals this thread has handled.
+static _Thread_local volatile sig_atomic_t handled;
+
 // The path of a descriptor, until this thread asks for another one.
 static const char *named(const char *folder, int fd) {
     static _Thread_local char path[40];
@@ -93,7 +96,11 @@ static long peer_name(int fd, unsigned char *b) { socklen_t n = 100; return getp
 static long peeked(int fd, unsigned char *b) { return recv(fd, b, 100, MSG_PEEK | MSG_DONTWAIT); }
 static long ready(int fd, unsigned char *b) {
     struct pollfd p = {fd, POLLIN | POLLOUT, 0};
-    long result = poll(&p, 1, 0);
+    long result;
+    sig_atomic_t before;
+    // Linux lets a handler interrupt a poll that finds nothing, though it does not wait. Nothing else may.
+    do before = handled, result = poll(&p, 1, 0);
+    while (result < 0 && errno == EINTR && handled != before);
     memcpy(b, &p.revents, sizeof p.revents);
     return result;
 }
@@ -263,7 +270,7 @@ static void *asks(void *which) {
     return 0;
 }
 
-static void on_alarm(int number) { (void)number; }
+static void on_alarm(int number) { (void)number, handled++; }
 
 int main(int count, char **arguments) {
     int ms = count > 1 ? atoi(arguments[1]) : 1000, pipes[2], pair[2];
@@ -305,7 +312,7 @@ int main(int count, char **arguments) {
     struct epoll_event event = {EPOLLIN, {.u64 = 1234567890123}};
     if (epoll_ctl(objects[19], EPOLL_CTL_ADD, objects[3], &event)) return 2;
     for (int i = 0; i < THREADS; i++) close(low[i]);
-    // No question waits, so no signal interrupts one.
+    // No question waits, so no signal interrupts one, but for poll(2).
     struct sigaction action = {.sa_handler = on_alarm};
     struct itimerval often = {{0, 3000}, {0, 3000}};
     sigaction(SIGALRM, &action, 0);
