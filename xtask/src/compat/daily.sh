@@ -45,7 +45,7 @@ case_tmux() {
     export TMUX_TMPDIR=$PWD TERM=xterm
     tmux -f /dev/null new-session -d -s s -x 80 -y 24 'PS1=ready: bash --norc' &&
     tmux send-keys -t s 'echo $((6 * 7)); tty > tty' Enter &&
-    until_it bash -c 'tmux capture-pane -p -t s | grep -qx 42' && grep -q pts tty &&
+    until_it bash -c 'tmux capture-pane -p -t s | grep -qx 42' && until_it grep -q pts tty &&
     tmux split-window -t s 'sleep 100' && same "$(tmux list-panes -t s | wc -l)" 2
     local status=$?
     tmux kill-server
@@ -55,8 +55,8 @@ case_tmux() {
 case_ssh() {
     local port
     port=$(free_port)
-    # Root of a user namespace does not own the machine's.
-    mkdir -p /run/sshd 2> /dev/null
+    # Root of a user namespace does not own the machine's, and cannot make it where no sshd has run yet.
+    mkdir -p /run/sshd 2> /dev/null || { mount -t tmpfs -o mode=755 tmpfs /run && mkdir /run/sshd; }
     [ -O /run/sshd ] || mount -t tmpfs -o mode=755 tmpfs /run/sshd
     # An account with a locked password is refused; the machine's list is not ours to change.
     echo 'root:*:19000:0:99999:7:::' > shadow && chmod 600 shadow && mount --bind shadow /etc/shadow || return
