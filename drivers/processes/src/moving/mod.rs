@@ -52,7 +52,7 @@ pub(crate) use memory::patterns::Patterns;
 pub(crate) use memory::smaps::Area;
 pub(crate) use parked::hall::Halls;
 pub(crate) use parked::syscalls;
-pub(crate) use process::arrive::{Arrival, Arriving, Nearly};
+pub(crate) use process::arrive::{Arrival, Arriving, Nearly, Origin};
 pub(crate) use process::donor::Donor;
 pub(crate) use process::freeze::Frozen;
 pub(crate) use process::image::{program_of, treatment_of};

@@ -5,7 +5,7 @@ use crate::call::errno_of;
 use crate::moving::memory::postcopy::ARRIVING_WAIT;
 use crate::moving::parked::script;
 use crate::moving::sharing::objects::Journey;
-use crate::moving::{Arrival, Frozen, Hidden, Made, Objects};
+use crate::moving::{Arrival, Frozen, Hidden, Made, Objects, Origin};
 use crate::{Boxed, Processes};
 use dunix_ids::Pid;
 use dunix_wire::decode;
@@ -49,8 +49,8 @@ impl Processes {
                 let (image, _) = frozen.image(pages, target.id, false, &objects, None).await?;
                 let image: ResidentImage = decode(&image).map_err(|_| Refusal::Protocol)?;
                 let objects = Arc::new(Made::make(target, source.id, &image.common).await?);
-                Arrival::prepare(target, (source.id, pages), &record, image, objects, None, None)
-                    .await
+                let origin = Origin { from: source.id, pages, laid: None, nearly: None };
+                Arrival::prepare(target, &record, image, objects, origin).await
             };
             let mut arrival = match prepared.await {
                 Ok(arrival) => arrival,

@@ -6,7 +6,7 @@ use crate::apart::SideBySide;
 use crate::call::errno_of;
 use crate::inspect::ProcessEvent;
 use crate::moving::parked::script::host;
-use crate::moving::{Arrival, Arriving, Made, Nearly};
+use crate::moving::{Arrival, Arriving, Made, Nearly, Origin};
 use crate::node::{KILLED, Node};
 use crate::remote::CameBy;
 use dunix_ids::{NodeId, Pid};
@@ -148,15 +148,8 @@ impl Node {
                         },
                         None => laid,
                     };
-                    let arrival = Arrival::prepare(
-                        &node,
-                        (from, pages),
-                        &record,
-                        image,
-                        objects,
-                        laid,
-                        nearly,
-                    );
+                    let origin = Origin { from, pages, laid, nearly };
+                    let arrival = Arrival::prepare(&node, &record, image, objects, origin);
                     (member, record.pid, arrival.await)
                 },
                 &self.runtime,

@@ -50,6 +50,16 @@ const HUGE_PAGE_BYTES: u64 = 2 << 20;
 /// What is done if and when only a few threads are left to make of a process whose pages follow.
 pub(crate) type Nearly = Box<dyn FnOnce() + Send + Sync>;
 
+/// How a process comes from another node.
+pub(crate) struct Origin {
+    pub(crate) from: NodeId,
+    /// What its pages are asked for by.
+    pub(crate) pages: PagesHeader,
+    /// What is ready of it already.
+    pub(crate) laid: Option<Laid>,
+    pub(crate) nearly: Option<Nearly>,
+}
+
 /// A process that is complete here and does not run. Dropping it ends the host process; it never was
 /// here.
 pub(crate) struct Arrival {
@@ -77,19 +87,17 @@ pub(crate) struct Arrival {
 }
 
 impl Arrival {
-    /// Makes everything ready; `laid`: what is already. Waits at most [`PREPARE_WAIT_MAX`], if the source has not given up before; the pages that must be here before it
+    /// Makes everything ready. Waits at most [`PREPARE_WAIT_MAX`], if the source has not given up before; the pages that must be here before it
     /// runs are.
     ///
     /// # Errors
     /// Why it cannot live here; nothing has changed then.
     pub(crate) async fn prepare(
         node: &Arc<Node>,
-        (from, pages): (NodeId, PagesHeader),
         record: &ProcessRecord,
         image: ResidentImage,
         objects: Arc<Made>,
-        laid: Option<Laid>,
-        nearly: Option<Nearly>,
+        Origin { from, pages, laid, nearly }: Origin,
     ) -> Result<Arrival, Refusal> {
         let making = Maker { nearly, ..Maker::new(node, record, image, objects, None)? };
         let pages = open_pages(node, from, pages);
