@@ -9,7 +9,7 @@ use crate::{
     room,
 };
 use bytes::{BufMut, Bytes, BytesMut};
-use dunix_linux::socket_options::{least_round_trip, pace_if_far};
+use dunix_linux::socket_options::{delivery_rate, least_round_trip, pace_if_far};
 use dunix_wire::frame::{Kind, STREAM_CHUNK_BYTES_MAX};
 use std::{
     io::{self, BufRead, ErrorKind, IoSlice, Write},
@@ -101,6 +101,11 @@ impl Connection {
     /// The shortest round trip of the last minutes. It is the kernels', so a node that is busy is no further away.
     pub(crate) fn least_round_trip(&self) -> Option<Duration> {
         least_round_trip(self.tcp.as_fd())
+    }
+
+    /// Bytes a second that the network has last carried. It is the kernels', so a node that is busy has no slower link.
+    pub(crate) fn delivery_rate(&self) -> Option<u64> {
+        delivery_rate(self.tcp.as_fd())
     }
 
     /// Whether the socket has all that was taken from the writer.

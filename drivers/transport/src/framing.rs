@@ -26,6 +26,11 @@ impl FrameWriter {
         self.frames.is_empty()
     }
 
+    /// Bytes of all bodies, written or not.
+    pub(crate) fn body_bytes(&self) -> u64 {
+        self.frames.iter().map(|frame| u64::from(frame.header.length)).sum()
+    }
+
     pub(crate) fn add(&mut self, frame: Frame) {
         self.frames.push_back(frame);
         if self.frames.len() == 1 {

@@ -27,6 +27,8 @@ use tokio::time::{Instant, Sleep};
 
 /// Batches written before what came is read.
 const BATCHES_MAX: usize = 8;
+/// Bytes of a batch for which the kernel is asked how quick the link is.
+const BULK_BYTES: u64 = 128 << 10;
 /// Rounds of reading and writing before other tasks get their turn.
 const ROUNDS_MAX: usize = 16;
 /// How long it may take to read what a connection has left that was reset. It is all there: only a sink that is full waits.
@@ -245,6 +247,9 @@ impl<S: Sink> Lane<S> {
                 taken.map_err(|_| LaneError::Stopped)?;
                 self.watch.handle_said(self.began.elapsed());
                 self.writer.begin();
+                if self.writer.body_bytes() >= BULK_BYTES {
+                    self.outbox.set_link_rate(self.connection.delivery_rate());
+                }
             }
             if !self.connection.send(cx, &mut self.writer)? {
                 break;

@@ -74,6 +74,7 @@ struct State {
     closed: bool,
     is_mute: bool,
     is_watched: bool,
+    link_rate: Option<u64>,
     waker: Option<Waker>,
 }
 
@@ -190,6 +191,16 @@ impl Outbox {
     /// Whether the peer is to be watched.
     pub(crate) fn is_watched(&self) -> bool {
         self.state.lock().expect("no panic under this lock").is_watched
+    }
+
+    /// Notes how many bytes a second the network carries.
+    pub(crate) fn set_link_rate(&self, rate: Option<u64>) {
+        self.state.lock().expect("no panic under this lock").link_rate = rate;
+    }
+
+    /// What was [noted](Outbox::set_link_rate) last.
+    pub(crate) fn link_rate(&self) -> Option<u64> {
+        self.state.lock().expect("no panic under this lock").link_rate
     }
 
     /// Refuses further frames and drops those that wait.

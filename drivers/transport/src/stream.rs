@@ -247,6 +247,16 @@ impl StreamSender {
         self.cell.lock().is_refused()
     }
 
+    /// Bytes a second that the network carried to the peer, for all streams together, when they last sent much; `None` before that, and
+    /// without a network.
+    #[must_use]
+    pub fn link_rate(&self) -> Option<u64> {
+        match &self.cell.route.way {
+            Way::Lane { outbox, .. } => outbox.link_rate(),
+            Way::Local(_) => None,
+        }
+    }
+
     /// Whether the peer is gone.
     #[must_use]
     pub fn is_broken(&self) -> bool {

@@ -132,6 +132,26 @@ async fn many_streams_share_a_link_in_order() {
     }
 }
 
+#[tokio::test]
+async fn a_sender_learns_how_slow_its_link_is() {
+    const RATE: u64 = 10_000_000;
+    let (segment, _ca, one, mut two) = pair().await;
+    let shape = format!("tc qdisc add dev fab0 root tbf rate {RATE}bps burst 16k latency 1s");
+    if !segment.places[0].succeeds(&shape) {
+        return dunix_skip::skip("no tc-tbf(8) here");
+    }
+    let (near, mut far) = stream(&one, &mut two).await;
+    let (mut sender, _receiver) = near.split();
+    assert_eq!(sender.link_rate(), None);
+    for _ in 0..16 {
+        sender.send(vec![1; 256 << 10].into()).await.expect("room");
+        let count = patiently(far.recv()).await.expect("they come").len();
+        far.consumed(count);
+    }
+    let rate = sender.link_rate().expect("much was sent");
+    assert!((RATE / 100..RATE * 10).contains(&rate), "{rate} bytes a second");
+}
+
 /// Sends so many bytes one way and checks each that arrives.
 async fn pump(near: MeshStream, far: MeshStream, bytes: usize) {
     let (mut sender, _near_receiver) = near.split();

@@ -23,6 +23,8 @@ const INSTRUCTION_BYTES: usize = 8;
 const GROUPS_MAX: usize = 4096;
 /// Where `tcpi_min_rtt` is in `struct tcp_info`.
 const MIN_RTT_AT: usize = 148;
+/// The same of `tcpi_delivery_rate`.
+const DELIVERY_RATE_AT: usize = 160;
 
 /// `SO_ATTACH_FILTER` and `SO_GET_FILTER`. As a [`Setting`] its value is the instructions.
 const FILTER: (i32, i32) = (SOL_SOCKET, 26);
@@ -303,6 +305,14 @@ pub fn least_round_trip(socket: BorrowedFd<'_>) -> Option<Duration> {
     (us != u32::MAX).then(|| Duration::from_micros(us.into()))
 }
 
+/// Bytes a second that the network has last carried for a TCP connection (`tcpi_delivery_rate` of `TCP_INFO`); `None` before the first were
+/// acknowledged. Pauses of the sender do not lower it (Linux, `net/ipv4/tcp_rate.c`).
+#[must_use]
+pub fn delivery_rate(socket: BorrowedFd<'_>) -> Option<u64> {
+    let info = get(socket, IPPROTO_TCP, libc::TCP_INFO).ok()?;
+    Some(u64::from_ne_bytes(*info.get(DELIVERY_RATE_AT..)?.first_chunk()?)).filter(|rate| *rate > 0)
+}
+
 /// The argument of listen(2) of a TCP socket that listens, which `TCP_INFO` has as `tcpi_sacked`.
 #[must_use]
 pub fn backlog(socket: BorrowedFd<'_>) -> Option<i32> {
@@ -400,7 +410,7 @@ fn get(socket: BorrowedFd<'_>, level: i32, name: i32) -> Result<Vec<u8>> {
         FILTER => return filter_of(socket),
         // Of this one the kernel tells nothing to who has more room.
         (SOL_SOCKET, libc::SO_NETNS_COOKIE) => size_of::<u64>(),
-        (IPPROTO_TCP, libc::TCP_INFO) => MIN_RTT_AT + size_of::<u32>(),
+        (IPPROTO_TCP, libc::TCP_INFO) => DELIVERY_RATE_AT + size_of::<u64>(),
         (SOL_SOCKET, libc::SO_PEERGROUPS) => GROUPS_MAX * size_of::<u32>(),
         _ => VALUE_BYTES_MAX,
     };

@@ -49,12 +49,17 @@ impl Namespace {
 
     /// Runs shell commands inside.
     pub(crate) fn sh(&self, commands: &str) {
+        assert!(self.succeeds(commands), "{commands}");
+    }
+
+    /// The same of commands that may fail.
+    pub(crate) fn succeeds(&self, commands: &str) -> bool {
         let pid = self.holder.id().to_string();
         let status = Command::new("nsenter")
             .args(["-t", &pid, "--net", "sh", "-ec", commands])
             .status()
             .expect("nsenter runs");
-        assert!(status.success(), "{commands}");
+        status.success()
     }
 
     fn file(&self) -> File {

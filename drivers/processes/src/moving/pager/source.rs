@@ -404,7 +404,7 @@ impl Server {
         pages: Bytes,
     ) -> core::result::Result<(), ServeError> {
         self.note_sent(pages.len());
-        self.compression.note(self.began.elapsed(), pages.len() as u64);
+        self.compression.note(self.began.elapsed(), pages.len() as u64, self.sender.link_rate());
         let compressed = match &frame {
             PageFrame::Pages(range) if self.compression.is_on() => compress(range, &pages),
             _ => None,
