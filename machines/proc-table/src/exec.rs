@@ -47,12 +47,13 @@ impl ProcTable {
             *maker = maker.filter(|tid| *tid == pid);
         }
         process.comm = fork::cut_comm(comm);
-        process.take_credentials(credentials);
         let (makers, others): (Watchers, Watchers) = core::mem::take(&mut process.watchers)
             .into_iter()
             .partition(|((_, watch), _)| *watch == EXEC_WATCH);
         process.watchers = others;
-        if core::mem::replace(&mut process.exit_signal, crate::SIGCHLD) != crate::SIGCHLD {
+        let exit_signal = core::mem::replace(&mut process.exit_signal, crate::SIGCHLD);
+        self.set_credentials(pid, credentials);
+        if exit_signal != crate::SIGCHLD {
             self.tell_parent(pid, ChildChange::Ordinary);
         }
         self.drop_threads(pid);

@@ -21,6 +21,9 @@ impl ProcTable {
         if !self.processes.knows_groups() {
             return Err(String::from("a process is not found in its group"));
         }
+        if !self.processes.knows_users() {
+            return Err(String::from("a process does not count for its user"));
+        }
         for (pid, process) in self.processes.iter() {
             let fail = |what: &str| Err(format!("process {pid}: {what}"));
             if matches!(process.state, RunState::Leaving(_)) {

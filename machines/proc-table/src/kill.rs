@@ -331,16 +331,12 @@ impl ProcTable {
     /// Sets what permission checks go by. The driver refreshes it from the host before it hands in
     /// a call or a message that signals the process.
     pub fn set_credentials(&mut self, pid: Pid, credentials: Credentials) {
-        if let Some(process) = self.processes.get_mut(&pid) {
-            process.take_credentials(credentials);
-        }
+        self.processes.change_user(&pid, |process| process.take_credentials(credentials));
     }
 
     /// Sets the user that a parent is told of with the next change of its child (`si_uid`).
     pub fn set_real_user(&mut self, pid: Pid, uid: u32) {
-        if let Some(process) = self.processes.get_mut(&pid) {
-            process.credentials.uid = uid;
-        }
+        self.processes.change_user(&pid, |process| process.credentials.uid = uid);
     }
 }
 

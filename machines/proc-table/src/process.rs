@@ -351,6 +351,10 @@ impl crate::grouped::InGroup for Process {
     fn pgid(&self) -> Pid {
         self.pgid
     }
+
+    fn user(&self) -> Option<u32> {
+        Some(self.credentials.uid)
+    }
 }
 
 /// Notes a serial among the newest ones; returns false if it is there already.

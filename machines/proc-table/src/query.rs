@@ -250,21 +250,19 @@ impl ProcTable {
     #[must_use]
     pub fn part_of(&self, user: Option<u32>) -> i64 {
         let counts = |uid: u32| user.is_none_or(|user| user == uid);
-        let here =
-            self.processes.values().map(|process| i64::from(counts(process.credentials.uid)));
+        let here = i64::try_from(self.processes.count(user)).unwrap_or(i64::MAX);
         let sent = self
             .peers
             .sent
             .iter()
             .filter(|((node, uid), _)| counts(*uid) && self.peers.is_heard(*node));
-        here.chain(sent.map(|(_, count)| *count)).sum()
+        here + sent.map(|(_, count)| *count).sum::<i64>()
     }
 
     /// How many processes are here, zombies included: of a real user's, or of all.
     #[must_use]
     pub fn count_processes(&self, user: Option<u32>) -> usize {
-        let Some(user) = user else { return self.processes.len() };
-        self.processes.values().filter(|process| process.credentials.uid == user).count()
+        self.processes.count(user)
     }
 
     /// One line of [`ProcTable::list`].

@@ -37,6 +37,10 @@ impl InGroup for (Duration, Tombstone) {
     fn pgid(&self) -> Pid {
         self.1.pgid
     }
+
+    fn user(&self) -> Option<u32> {
+        None
+    }
 }
 
 #[derive(Debug, Default)]
