@@ -22,5 +22,5 @@ pub(crate) fn run() -> Result<()> {
         "-D",
         "warnings",
     ]))?;
-    test::run_wrapped(false, Some(&root().join(".cargo/rustc-linting")))
+    test::run_wrapped(false, Some(&root().join(".cargo/rustc-ci")))
 }
