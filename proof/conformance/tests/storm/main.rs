@@ -371,7 +371,9 @@ fn programs() -> Result<Arc<Programs>, String> {
 fn storm(seeds: std::ops::RangeInclusive<u64>, chosen: fn(&Program) -> bool) -> Result<(), String> {
     let programs = programs()?;
     let _turn = TURN.lock().map_err(|error| error.to_string())?;
-    let wrong: Vec<String> = seeds.flat_map(|seed| under(seed, &programs, chosen)).collect();
+    let wrong = seeds.flat_map(|seed| under(seed, &programs, chosen));
+    // At once, too: a long run may be ended before its last seed.
+    let wrong: Vec<String> = wrong.inspect(|what| println!("FAILED: {what}")).collect();
     if wrong.is_empty() { Ok(()) } else { Err(wrong.join("\n")) }
 }
 
