@@ -1,6 +1,6 @@
 //! Processes in files, and out of them again.
 
-use crate::{MoveRefused, TerminalSize};
+use crate::{MoveRefused, TerminalRequest};
 use alloc::{string::String, vec::Vec};
 use dunix_ids::{NodeId, Pid};
 use serde::{Deserialize, Serialize};
@@ -44,8 +44,8 @@ pub struct Checkpointed {
 pub struct RestoreRequest {
     /// Where it is to run (a name, or a number in decimal); else the policy decides.
     pub node: Option<String>,
-    /// Give it a terminal of this size in the place of its standard streams.
-    pub terminal: Option<TerminalSize>,
+    /// Give it such a terminal in the place of its standard streams.
+    pub terminal: Option<TerminalRequest>,
     pub uid: u32,
     pub gid: u32,
     /// Supplementary ones.

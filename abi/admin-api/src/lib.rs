@@ -57,11 +57,14 @@ pub use node_config::{
 };
 pub use peer::{Answering, PeerCall, PeerReply, SubscribeEvents};
 pub use quota::{QuotaInfo, QuotaRequest};
-pub use run::{ExitStatus, KillTarget, Placement, RunRequest, Stream, TerminalSize};
+pub use run::{
+    ExitStatus, KillTarget, Placement, RunRequest, Stream, TerminalModes, TerminalRequest,
+    TerminalSize,
+};
 pub use volume::{VolumeInfo, VolumeRequest, VolumeSource};
 
 /// The version of everything in this crate; a server refuses another.
-pub const VERSION: u32 = 16;
+pub const VERSION: u32 = 17;
 /// Greatest bytes of a frame, its length field apart.
 pub const FRAME_BYTES_MAX: usize = 1 << 20;
 /// Greatest bytes of one data frame's payload.

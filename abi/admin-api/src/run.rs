@@ -19,14 +19,16 @@ pub struct RunRequest {
     pub umask: u32,
     /// Nice value; for one below what its node may give, the program has the node's.
     pub nice: i8,
+    /// Soft limits by `RLIMIT_*` number (getrlimit(2)); `u64::MAX` is none. The hard ones are the node's, and bound these.
+    pub soft_limits: Vec<(u32, u64)>,
     /// Where the program and what it starts run.
     pub placement: Placement,
     /// What has been placed by the policy stays there: nothing of it moves for load.
     pub is_pinned: bool,
     /// The program only waits for a child, and passes no signal on: a hang-up of its terminal is for that, too.
     pub is_wrapper: bool,
-    /// Give the program a terminal of this size; its output is then all [`Stream::Stdout`].
-    pub terminal: Option<TerminalSize>,
+    /// Give the program such a terminal; its output is then all [`Stream::Stdout`].
+    pub terminal: Option<TerminalRequest>,
 }
 
 impl RunRequest {
@@ -57,6 +59,24 @@ pub enum Placement {
     Node(String),
     /// On the node where this process runs now.
     Near(Pid),
+}
+
+/// What a new terminal is to be like.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct TerminalRequest {
+    pub size: TerminalSize,
+    /// `None`: the kernel's first ones, and `IUTF8`.
+    pub modes: Option<TerminalModes>,
+}
+
+/// What of `struct termios` counts for a pseudo-terminal (termios(3)), in Linux's numbers.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct TerminalModes {
+    pub input: u32,
+    pub output: u32,
+    pub local: u32,
+    /// `c_cc`, from `VINTR` to `VEOL2`.
+    pub characters: [u8; 17],
 }
 
 /// Rows and columns of a terminal.

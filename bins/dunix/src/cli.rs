@@ -90,7 +90,8 @@ pub enum Command {
 /// Standard input, output and error are relayed; if standard input and output are terminals, the
 /// program gets a terminal of its own. What the program starts may run on any node: pipes, files,
 /// signals and wait work as on one machine. The program gets the caller's environment, working
-/// directory, umask and nice value.
+/// directory, umask, nice value, the settings of his terminal, and his soft limits (ulimit -c, -d,
+/// -f, -n, -s, -t, -v) as far as the node's hard ones allow.
 #[derive(Debug, Args)]
 #[command(after_long_help = "\
 Examples:

@@ -6,7 +6,7 @@ use crate::node::{Node, RootEnd};
 use crate::remote::{Capture, NotGone, RemoteTable, empty_record};
 use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_keeper::protocol::{Program, SpawnSpec};
-use dunix_linux::Errno;
+use dunix_linux::{Errno, identity::Limit};
 use dunix_proc_table::RootSpec;
 use dunix_wire::processes::{Credentials, ExecImage, StartStep, Treatment};
 use std::os::fd::OwnedFd;
@@ -36,6 +36,8 @@ pub struct RunSpec {
     pub groups: Vec<u32>,
     pub umask: u32,
     pub nice: i8,
+    /// By `RLIMIT_*` number. The other limits are the keeper's, whose hard ones bound these.
+    pub soft_limits: Vec<(u32, u64)>,
     /// See [`RootSpec::is_wrapper`].
     pub is_wrapper: bool,
     /// Descriptors with the numbers that they get.
@@ -198,6 +200,9 @@ impl Node {
     async fn run_here(self: &Arc<Node>, pid: Pid, run: RunSpec) -> Result<(), RunError> {
         let (program, is_pinned) = (program_of(&run), run.node.is_some());
         let wish = PlaceWish::of_environment(&run.envp);
+        let is_given = |resource| run.soft_limits.iter().any(|given| given.0 == resource);
+        let limits = (0..).zip(limits_of(&run)).filter(|(resource, _)| is_given(*resource));
+        let limits = limits.map(|(resource, (soft, hard))| (resource, soft, hard)).collect();
         let (descriptors, numbers) = run.descriptors.into_iter().unzip();
         let spec = SpawnSpec {
             program,
@@ -209,6 +214,7 @@ impl Node {
             gids: [run.gid; 3],
             groups: Some(run.groups),
             umask: run.umask,
+            limits,
             descriptors: numbers,
             treatment: Treatment { nice: run.nice, ..Treatment::default() },
             ..SpawnSpec::default()
@@ -282,9 +288,19 @@ fn program_of(run: &RunSpec) -> Program {
     Program { path: run.program.clone(), search, meant: None }
 }
 
+/// All limits of a root, by `RLIMIT_*` number.
+fn limits_of(run: &RunSpec) -> Vec<Limit> {
+    // The keeper's: the daemon has raised its own.
+    let mut limits = dunix_linux::identity::limits_of(1).map_or(Vec::new(), Vec::from);
+    for &(resource, wanted) in &run.soft_limits {
+        if let Some((soft, hard)) = limits.get_mut(resource as usize) {
+            *soft = wanted.min(*hard);
+        }
+    }
+    limits
+}
+
 fn root_image(run: &RunSpec) -> ExecImage {
-    // The keeper's, as for who starts here: the daemon has raised its own.
-    let limits = dunix_linux::identity::limits_of(1).map_or(Vec::new(), |limits| limits.to_vec());
     ExecImage {
         record: empty_record(),
         must: true,
@@ -304,7 +320,7 @@ fn root_image(run: &RunSpec) -> ExecImage {
         groups: run.groups.clone(),
         bounding: u64::MAX,
         no_new_privs: false,
-        rlimits: limits,
+        rlimits: limits_of(run),
         treatment: Treatment { nice: run.nice, ..Treatment::default() },
         signals_ignored: 0,
         signals_blocked: 0,

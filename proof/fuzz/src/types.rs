@@ -73,7 +73,7 @@ decodable! {
         ProcessState Explanation DescriptorInfo MoveRequest MoveOutcome Moved MoveRefused NodeConfig
         Root PeerCall PeerReply SubscribeEvents Answering RunRequest Placement TerminalSize Stream ExitStatus
         KillTarget VolumeRequest VolumeInfo VolumeSource LimitRequest LimitInfo QuotaRequest QuotaInfo
-        LogPart
+        LogPart TerminalRequest TerminalModes
     }
 }
 

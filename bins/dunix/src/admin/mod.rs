@@ -9,6 +9,7 @@
 //! directory  the descriptor of a directory that becomes a volume, on both sides
 //! http       the counts, for who speaks HTTP instead of frames
 //! inside     what programs of the fabric may ask for
+//! modes      the settings of a terminal, on both sides
 //! frames     frames over an asynchronous byte stream
 //! ```
 
@@ -20,6 +21,7 @@ mod frames;
 mod http;
 mod image;
 mod inside;
+pub mod modes;
 pub mod server;
 mod session;
 

@@ -11,12 +11,12 @@ use super::{
     users::Users,
     volumes,
 };
-use crate::admin::{AdminBackend, ImagePart, RunControl, Running};
+use crate::admin::{AdminBackend, ImagePart, RunControl, Running, modes};
 use dunix_admin_api::{
     AdminError, CheckpointOutcome, CheckpointRequest, ErrorKind, Event, ExitStatus, Explanation,
     KillTarget, LimitInfo, LimitRequest, LogPart, MoveOutcome, MoveRequest, NodeConfig, NodeInfo,
-    Placement, ProcessInfo, QuotaInfo, QuotaRequest, RestoreRequest, RunRequest, TerminalSize,
-    VolumeInfo, VolumeRequest, VolumeSource,
+    Placement, ProcessInfo, QuotaInfo, QuotaRequest, RestoreRequest, RunRequest, TerminalRequest,
+    TerminalSize, VolumeInfo, VolumeRequest, VolumeSource,
 };
 use dunix_files::Volumes;
 use dunix_ids::{NodeId, ObjectId, Pid};
@@ -141,6 +141,7 @@ impl Backend {
             cwd: cwd.clone(),
             umask: request.umask,
             nice: request.nice,
+            soft_limits: request.soft_limits,
             is_wrapper: request.is_wrapper,
             descriptors,
             terminal,
@@ -165,9 +166,9 @@ impl Backend {
         &self,
         request: RunRequest,
         node: Option<NodeId>,
-        size: TerminalSize,
+        wanted: TerminalRequest,
     ) -> Result<Running, AdminError> {
-        let Ends { theirs: [slave, ..], terminal, ours } = self.terminal_ends(size).await?;
+        let Ends { theirs: [slave, ..], terminal, ours } = self.terminal_ends(wanted).await?;
         let handle = self.start(request, node, vec![(slave, vec![0, 1, 2])], terminal).await?;
         Ok(self.running(handle, ours))
     }
@@ -180,10 +181,13 @@ impl Backend {
         Ok(Ends { theirs: [in_read, out_write, err_write], terminal: None, ours })
     }
 
-    async fn terminal_ends(&self, size: TerminalSize) -> Result<Ends, AdminError> {
+    async fn terminal_ends(&self, wanted: TerminalRequest) -> Result<Ends, AdminError> {
         let broke = |errno| broke("a terminal", errno);
-        let opened = self.terminals.open(winsize(size), 0).await;
+        let opened = self.terminals.open(winsize(wanted.size), 0).await;
         let NewTerminal { master, slave, object } = opened.map_err(broke)?;
+        if let Some(modes) = &wanted.modes {
+            modes::set(&slave, modes).map_err(broke)?;
+        }
         let copy = |fd: &OwnedFd| fcntl_dupfd_cloexec(fd, 0).map_err(broke);
         let (stdin, resized) = (copy(&master)?, copy(&master)?);
         let theirs = [copy(&slave)?, copy(&slave)?, copy(&slave)?];
@@ -397,7 +401,7 @@ impl AdminBackend for Backend {
         };
         let ends = match request.terminal {
             None => self.pipe_ends()?,
-            Some(size) => self.terminal_ends(size).await?,
+            Some(wanted) => self.terminal_ends(wanted).await?,
         };
         let Ends { theirs, terminal, ours } = ends;
         let asker = Asker { uid: request.uid, gid: request.gid, groups: request.groups };
@@ -487,7 +491,7 @@ impl AdminBackend for Backend {
         }
         match request.terminal {
             None => self.run_with_pipes(request, node).await,
-            Some(size) => self.run_at_terminal(request, node, size).await,
+            Some(wanted) => self.run_at_terminal(request, node, wanted).await,
         }
     }
 }

@@ -282,6 +282,7 @@ impl AdminBackend for Fake {
             cwd: text("/"),
             umask: 0o22,
             nice: 0,
+            soft_limits: Vec::new(),
             placement: Placement::Policy,
             is_pinned: false,
             is_wrapper: false,
@@ -374,8 +375,8 @@ impl AdminBackend for Fake {
 fn start(request: &RunRequest, hang_ups: Arc<AtomicU32>) -> Result<Running, AdminError> {
     let mut terminal = None;
     let ((stdin, stdout, stderr), theirs) = match request.terminal {
-        Some(size) => {
-            let (master, slave) = open_terminal(size);
+        Some(wanted) => {
+            let (master, slave) = open_terminal(wanted.size);
             let dup = |fd: &OwnedFd| fd.try_clone().unwrap();
             terminal = Some(dup(&master));
             ((dup(&master), master, None), [dup(&slave), dup(&slave), slave])

@@ -14,6 +14,8 @@ const LIMIT: Duration = Duration::from_secs(20);
 pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("run_passes_statuses_on", run_passes_statuses_on),
     Scenario::new("run_is_as_nice_as_its_caller", run_is_as_nice_as_its_caller),
+    Scenario::new("run_has_its_caller_s_limits", run_has_its_caller_s_limits),
+    Scenario::new("run_has_its_caller_s_terminal_settings", run_has_its_caller_s_terminal_settings),
     Scenario::new("run_relays_input", run_relays_input),
     Scenario::new("unknown_node_is_named", unknown_node_is_named),
     Scenario::new("dead_pids_are_errors", dead_pids_are_errors),
@@ -310,6 +312,41 @@ fn run_is_as_nice_as_its_caller(lab: &Lab) -> Verdict {
         expect(&run_within(&mut command, LIMIT)?, 19, "")?;
     }
     Ok(())
+}
+
+/// getrlimit(2): the soft ones. A program may raise them as far as its node's hard ones.
+fn run_has_its_caller_s_limits(lab: &Lab) -> Verdict {
+    const SCRIPT: &str = r#"ulimit -c 3 -d 3000000 -f 5000 -n 77 -s 20000 -t 500 -v 4000000
+tell='ulimit -S -c -d -f -n -s -t -v'
+for node in n1 n2; do
+    diff <($tell) <("$@" run --node $node bash -c "$tell; ulimit -Sn 78" 2>&1) >&2 || exit
+done"#;
+    let dunix = lab.command(&[]);
+    let mut command = Command::new("bash");
+    command.args(["-c", SCRIPT, "-"]).arg(dunix.get_program()).args(dunix.get_args());
+    expect(&run_within(&mut command, LIMIT)?, 0, "")
+}
+
+/// termios(3): what is typed without an echo has none in the fabric either.
+fn run_has_its_caller_s_terminal_settings(lab: &Lab) -> Verdict {
+    const SCRIPT: &str = r#"
+import os, pty, sys
+program = 'stty -g; read secret; echo ${#secret}'
+for node in 'n1', 'n2':
+    client, master = pty.fork()
+    if client == 0:
+        caller = 'stty erase ^H eol2 ^Y -echo -ixon -onlcr; stty -g; exec "$@"'
+        os.execlp('sh', 'sh', '-c', caller, '-', *sys.argv[1:], 'run', '--node', node, 'sh', '-c', program)
+    shown = open(master, 'rb')
+    outside, inside = shown.readline(), shown.readline()
+    os.write(master, b'abcd\b\r')
+    assert (inside, line := shown.readline()) == (outside, b'3\n'), (outside, inside, line)
+    assert os.wait()[1] == 0
+"#;
+    let dunix = lab.command(&[]);
+    let mut command = Command::new("python3");
+    command.args(["-c", SCRIPT]).arg(dunix.get_program()).args(dunix.get_args());
+    expect(&run_within(&mut command, LIMIT)?, 0, "")
 }
 
 /// Also while it waits for a job that does not use the terminal.

@@ -1,8 +1,9 @@
-//! What the caller's process hands on to the program: arguments, environment, directory, umask, nice value.
+//! What the caller's process hands on to the program: arguments, environment, directory, umask, nice value, limits.
 
 use super::terminal;
 use crate::cli::{PlaceArgs, RunArgs};
 use dunix_admin_api::{Placement, RunRequest};
+use rustix::process::{Resource, getrlimit};
 use serde_bytes::ByteBuf;
 use std::{
     collections::BTreeMap,
@@ -14,9 +15,21 @@ use std::{
 /// Umask if the kernel does not tell it.
 const UMASK_DEFAULT: u32 = 0o022;
 
+/// The limits of POSIX (getrlimit()), which are about one process. Linux's others count a user's things on a machine, or grant rights there.
+const LIMITS: [Resource; 7] = [
+    Resource::As,
+    Resource::Core,
+    Resource::Cpu,
+    Resource::Data,
+    Resource::Fsize,
+    Resource::Nofile,
+    Resource::Stack,
+];
+
 /// Builds the request; an error is the user's.
 pub(super) fn build(args: &RunArgs, with_terminal: bool) -> Result<RunRequest, String> {
     let bytes = |text: &OsString| ByteBuf::from(text.as_bytes());
+    let soft_limit = |resource| (resource as u32, getrlimit(resource).current.unwrap_or(u64::MAX));
     Ok(RunRequest {
         argv: args.command.iter().map(bytes).collect(),
         env: environment(args, std::env::vars_os().collect())?,
@@ -24,10 +37,11 @@ pub(super) fn build(args: &RunArgs, with_terminal: bool) -> Result<RunRequest, S
         umask: umask(&dunix_linux::read_text("/proc/self/status").unwrap_or_default()),
         nice: rustix::process::getpriority_process(None)
             .map_or(0, |nice| i8::try_from(nice).unwrap_or(0)),
+        soft_limits: LIMITS.map(soft_limit).into(),
         placement: placement(&args.place),
         is_pinned: args.place.pin,
         is_wrapper: args.is_wrapper,
-        terminal: with_terminal.then(terminal::size),
+        terminal: with_terminal.then(terminal::request),
     })
 }
 

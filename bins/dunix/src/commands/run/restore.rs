@@ -34,10 +34,10 @@ fn restore_in(fabric: &Fabric, args: &RestoreArgs) -> Result<u8, Failure> {
     }
     let with_terminal = terminal::is_wanted(args.pty);
     let groups = rustix::process::getgroups().map_err(|error| dunix_failed(&error.to_string()))?;
-    let size = with_terminal.then(terminal::size);
+    let wanted = with_terminal.then(terminal::request);
     let request = RestoreRequest {
         node: args.node.clone(),
-        terminal: size,
+        terminal: wanted,
         uid: geteuid().as_raw(),
         gid: getegid().as_raw(),
         groups: groups.iter().map(|group| group.as_raw()).collect(),
@@ -50,7 +50,7 @@ fn restore_in(fabric: &Fabric, args: &RestoreArgs) -> Result<u8, Failure> {
             sent = send(&mut connection, File::from_std(image)) => sent?,
             Some(signal) = signals.next_fatal() => return Ok(SIGNALLED.saturating_add(signal)),
         }
-        if size.is_some_and(|size| size != terminal::size()) {
+        if wanted.is_some_and(|wanted| wanted.size != terminal::size()) {
             // A broken connection shows at the reading side.
             let _ =
                 client::send(&mut connection.output, &ClientFrame::Resize(terminal::size())).await;

@@ -1,10 +1,10 @@
-//! The caller's terminal: whether the program gets one, its size, raw mode.
+//! The caller's terminal: whether the program gets one, its size and settings, raw mode.
 //!
 //! Invariant: a terminal that was made raw is restored when the guard is dropped, when the program
 //! panics, and on every signal that dunix handles. (No program can do so for SIGKILL.)
 
-use crate::cli::When;
-use dunix_admin_api::TerminalSize;
+use crate::{admin::modes, cli::When};
+use dunix_admin_api::{TerminalRequest, TerminalSize};
 use rustix::{
     process::getpgrp,
     stdio::{stdin, stdout},
@@ -30,6 +30,11 @@ pub(super) fn is_wanted(when: When) -> bool {
 /// Whether the caller's process group may read from the terminal; so it may from one that does not control it.
 pub(super) fn is_foreground() -> bool {
     tcgetpgrp(stdin()).ok().is_none_or(|group| group == getpgrp())
+}
+
+/// A terminal like the caller's. What a background job finds there are the settings of another program.
+pub(super) fn request() -> TerminalRequest {
+    TerminalRequest { size: size(), modes: modes::of(stdin()).filter(|_| is_foreground()) }
 }
 
 /// The size of the caller's terminal.
