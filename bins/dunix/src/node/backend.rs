@@ -27,6 +27,7 @@ use dunix_names::Names;
 use dunix_processes::{Asker, LaunchError, Processes, RestoreSpec, RunError, RunHandle, RunSpec};
 use dunix_transport::PATIENCE;
 use dunix_wire::processes::StartStep;
+use rustix::fs::{Mode, fchmod};
 use rustix::io::fcntl_dupfd_cloexec;
 use rustix::net::{SocketType, sockopt::socket_type};
 use rustix::pipe::{PipeFlags, pipe_with};
@@ -174,7 +175,7 @@ impl Backend {
     }
 
     fn pipe_ends(&self) -> Result<Ends, AdminError> {
-        let pipe = || pipe_with(PipeFlags::CLOEXEC).map_err(|errno| broke("a pipe", errno));
+        let pipe = || open_to_all().map_err(|errno| broke("a pipe", errno));
         let ((in_read, stdin), (stdout, out_write), (stderr, err_write)) =
             (pipe()?, pipe()?, pipe()?);
         let ours = OwnEnds { stdin, stdout, stderr: Some(stderr), terminal: None };
@@ -494,6 +495,14 @@ impl AdminBackend for Backend {
             Some(wanted) => self.run_at_terminal(request, node, wanted).await,
         }
     }
+}
+
+/// A pipe that who has an end may open by that one's name, as in `echo >/dev/stderr`. It stays this daemon's, by which moves know that they
+/// cannot take it along.
+fn open_to_all() -> Result<(OwnedFd, OwnedFd), Errno> {
+    let (read, write) = pipe_with(PipeFlags::CLOEXEC)?;
+    fchmod(&read, Mode::from_raw_mode(0o666))?;
+    Ok((read, write))
 }
 
 fn winsize(size: TerminalSize) -> Winsize {

@@ -16,6 +16,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("run_is_as_nice_as_its_caller", run_is_as_nice_as_its_caller),
     Scenario::new("run_has_its_caller_s_limits", run_has_its_caller_s_limits),
     Scenario::new("run_has_its_caller_s_terminal_settings", run_has_its_caller_s_terminal_settings),
+    Scenario::new("run_s_streams_have_names", run_s_streams_have_names),
     Scenario::new("run_relays_input", run_relays_input),
     Scenario::new("unknown_node_is_named", unknown_node_is_named),
     Scenario::new("dead_pids_are_errors", dead_pids_are_errors),
@@ -314,6 +315,26 @@ fn run_is_as_nice_as_its_caller(lab: &Lab) -> Verdict {
     Ok(())
 }
 
+/// proc(5): `/dev/stdin` and its kin are opened, also by who comes back to them. A reader of its own does not take the output along.
+fn run_s_streams_have_names(lab: &Lab) -> Verdict {
+    const SCRIPT: &str = r#"program='exec 3</dev/stdout
+for node in n2 n1 n3; do
+    read line </dev/stdin; echo $line >/dev/stdout; echo $line >/dev/stderr
+    dunix move $$ $node >/dev/null || exit
+done'
+printf '%s\n' a b c | "$@" run --node n1 sh -c "$program" 2>&1 | sort | xargs"#;
+    let outcome = in_caller_s_shell(lab, SCRIPT)?;
+    if outcome.stdout == "a a b b c c\n" { Ok(()) } else { Err(outcome.to_string()) }
+}
+
+/// Runs a script of bash on this machine, to which `"$@"` is dunix.
+fn in_caller_s_shell(lab: &Lab, script: &str) -> Result<Outcome, String> {
+    let dunix = lab.command(&[]);
+    let mut command = Command::new("bash");
+    command.args(["-c", script, "-"]).arg(dunix.get_program()).args(dunix.get_args());
+    run_within(&mut command, LIMIT)
+}
+
 /// getrlimit(2): the soft ones. A program may raise them as far as its node's hard ones.
 fn run_has_its_caller_s_limits(lab: &Lab) -> Verdict {
     const SCRIPT: &str = r#"ulimit -c 3 -d 3000000 -f 5000 -n 77 -s 20000 -t 500 -v 4000000
@@ -321,10 +342,7 @@ tell='ulimit -S -c -d -f -n -s -t -v'
 for node in n1 n2; do
     diff <($tell) <("$@" run --node $node bash -c "$tell; ulimit -Sn 78" 2>&1) >&2 || exit
 done"#;
-    let dunix = lab.command(&[]);
-    let mut command = Command::new("bash");
-    command.args(["-c", SCRIPT, "-"]).arg(dunix.get_program()).args(dunix.get_args());
-    expect(&run_within(&mut command, LIMIT)?, 0, "")
+    expect(&in_caller_s_shell(lab, SCRIPT)?, 0, "")
 }
 
 /// termios(3): what is typed without an echo has none in the fabric either.
