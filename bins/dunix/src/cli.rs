@@ -44,7 +44,8 @@ Exit status:
 
 `dunix run` and `dunix lab` exit as a shell would after the same program: its own status, 126 if it
 cannot be executed, 127 if it does not exist, 128 + N if signal N killed it, and 125 for everything
-that is wrong with dunix itself, the command line included.
+that is wrong with dunix itself, the command line included. After SIGINT they die by that signal, so
+that ^C ends a loop or a script.
 
 Environment:
   DUNIX_FABRIC   the fabric, as --fabric

@@ -48,6 +48,14 @@ fn a_signal_restores_the_terminal() {
 }
 
 #[test]
+fn a_crash_is_told() {
+    let fabric = Fabric::start("tty-crash");
+    let mut screen = start(&fabric, &["sh", "-c", "kill -KILL $$"]);
+    screen.wait_for("dunix: the program was killed by SIGKILL\r\n");
+    assert_eq!(screen.exit_code(), 128 + 9);
+}
+
+#[test]
 fn never_means_never() {
     let fabric = Fabric::start("tty-never");
     let mut screen = start(&fabric, &["--pty", "never", "sh", "-c", "test -t 1; echo $?"]);

@@ -90,7 +90,7 @@ pub fn send_to_thread(pid: u32, tid: u32, signal: i32) -> Result<()> {
 
 /// Ignores the signals of `ignored` (bit `n - 1` for signal `n`) and resets all others.
 ///
-/// Replaces every handler of the process: for a child between fork and exec only.
+/// Replaces every handler of the process: for a child between fork and exec, and for who is about to end.
 pub fn reset_dispositions(ignored: u64) {
     for signal in 1..=64_i64 {
         let handler =

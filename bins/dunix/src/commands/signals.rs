@@ -1,7 +1,8 @@
-//! Names and numbers of signals, as kill(1) takes and prints them; and how a command catches them.
+//! Names and numbers of signals, as kill(1) takes and prints them; and how a command catches them, and ends by one.
 
-use dunix_linux::signal::is_ignored;
-use std::io;
+use dunix_admin_api::ExitStatus;
+use dunix_linux::signal::{is_ignored, raise, reset_dispositions, set_mask};
+use std::{io, process::ExitCode};
 use tokio::{
     signal::unix::{SignalKind, signal},
     sync::mpsc,
@@ -24,6 +25,7 @@ const SIGNALS_MAX: usize = 64;
 pub(crate) const SIGHUP: u8 = 1;
 pub(crate) const SIGINT: u8 = 2;
 pub(crate) const SIGQUIT: u8 = 3;
+pub(crate) const SIGPIPE: u8 = 13;
 pub(crate) const SIGTERM: u8 = 15;
 pub(crate) const SIGWINCH: u8 = 28;
 
@@ -45,6 +47,22 @@ pub(crate) fn catch(numbers: &[u8]) -> io::Result<mpsc::Receiver<u8>> {
         });
     }
     Ok(receiver)
+}
+
+/// The end by a signal, without a core.
+pub(crate) const fn killed_by(signal: u8) -> ExitStatus {
+    ExitStatus::Signaled { signal, core_dumped: false }
+}
+
+/// The last thing that a command does which ends as a program has. By SIGINT it really dies: a shell takes an exit with 130 to say that ^C was
+/// dealt with, and goes on with its loop (bash(1), "SIGNALS").
+pub(crate) fn end_as(status: ExitStatus) -> ExitCode {
+    if status == killed_by(SIGINT) && !is_ignored(SIGINT.into()) {
+        reset_dispositions(0);
+        let _ = set_mask(0);
+        raise(1 << (SIGINT - 1));
+    }
+    ExitCode::from(status.shell_code())
 }
 
 /// The number of a signal given as a name (any case, with or without `SIG`) or a number; 0 is none.

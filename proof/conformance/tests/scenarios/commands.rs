@@ -17,6 +17,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("run_has_its_caller_s_limits", run_has_its_caller_s_limits),
     Scenario::new("run_has_its_caller_s_terminal_settings", run_has_its_caller_s_terminal_settings),
     Scenario::new("run_s_streams_have_names", run_s_streams_have_names),
+    Scenario::new("an_interrupt_ends_the_caller_s_script", an_interrupt_ends_the_caller_s_script),
     Scenario::new("run_relays_input", run_relays_input),
     Scenario::new("unknown_node_is_named", unknown_node_is_named),
     Scenario::new("dead_pids_are_errors", dead_pids_are_errors),
@@ -329,10 +330,17 @@ printf '%s\n' a b c | "$@" run --node n1 sh -c "$program" 2>&1 | sort | xargs"#;
 
 /// Runs a script of bash on this machine, to which `"$@"` is dunix.
 fn in_caller_s_shell(lab: &Lab, script: &str) -> Result<Outcome, String> {
+    with_dunix(lab, Command::new("bash").args(["-c", script, "-"]))
+}
+
+/// The same of Python, with `sys.argv[1:]`.
+fn in_caller_s_python(lab: &Lab, script: &str) -> Result<Outcome, String> {
+    with_dunix(lab, Command::new("python3").args(["-c", script]))
+}
+
+fn with_dunix(lab: &Lab, command: &mut Command) -> Result<Outcome, String> {
     let dunix = lab.command(&[]);
-    let mut command = Command::new("bash");
-    command.args(["-c", script, "-"]).arg(dunix.get_program()).args(dunix.get_args());
-    run_within(&mut command, LIMIT)
+    run_within(command.arg(dunix.get_program()).args(dunix.get_args()), LIMIT)
 }
 
 /// getrlimit(2): the soft ones. A program may raise them as far as its node's hard ones.
@@ -361,10 +369,29 @@ for node in 'n1', 'n2':
     assert (inside, line := shown.readline()) == (outside, b'3\n'), (outside, inside, line)
     assert os.wait()[1] == 0
 "#;
-    let dunix = lab.command(&[]);
-    let mut command = Command::new("python3");
-    command.args(["-c", SCRIPT]).arg(dunix.get_program()).args(dunix.get_args());
-    expect(&run_within(&mut command, LIMIT)?, 0, "")
+    expect(&in_caller_s_python(lab, SCRIPT)?, 0, "")
+}
+
+/// bash(1), "SIGNALS": it goes on if the program has handled ^C, or if none was typed.
+fn an_interrupt_ends_the_caller_s_script(lab: &Lab) -> Verdict {
+    const SCRIPT: &str = r#"
+import os, pty, signal, sys
+signal.signal(signal.SIGINT, signal.SIG_DFL)
+cases = [('-', b'\3', -signal.SIGINT), ('"exit 130"', b'\3', 30), ('-', b'\r', 30)]
+for when in 'always', 'never':
+    for action, key, expected in cases:
+        client, master = pty.fork()
+        if client == 0:
+            program = f'trap {action} INT; echo ready; read line; kill -INT $$'
+            run = [*sys.argv[1:], 'run', '--pty', when, '--node', 'n2', 'bash', '-c', program]
+            os.execlp('bash', 'bash', '-c', '"$@"; exit $(($? - 100))', '-', *run)
+        shown = open(master, 'rb')
+        assert shown.readline() == b'ready\r\n'
+        os.write(master, key)
+        found = os.waitstatus_to_exitcode(os.wait()[1])
+        assert found == expected, (when, action, key, found)
+"#;
+    expect(&in_caller_s_python(lab, SCRIPT)?, 0, "")
 }
 
 /// Also while it waits for a job that does not use the terminal.
@@ -379,10 +406,7 @@ while not (job := re.search(rb'job=(\d+)\.', shown)): shown += os.read(master, 4
 os.kill(client, 9), os.wait()
 while subprocess.run([*dunix, 'kill', '-0', job[1]]).returncode == 0: time.sleep(.02)
 "#;
-    let dunix = lab.command(&[]);
-    let mut command = Command::new("python3");
-    command.args(["-c", SCRIPT]).arg(dunix.get_program()).args(dunix.get_args());
-    expect(&run_within(&mut command, LIMIT)?, 0, "no process")
+    expect(&in_caller_s_python(lab, SCRIPT)?, 0, "no process")
 }
 
 /// prctl(2), `PR_SET_NAME`.

@@ -4,6 +4,7 @@
 use dunix_conformance::{Lab, Scenario, Verdict};
 use std::{
     io::{Read, Write},
+    os::unix::process::ExitStatusExt,
     process::{Child, ChildStdout, Command, Stdio},
 };
 
@@ -60,7 +61,8 @@ impl Session {
     }
 
     fn finish(mut self, status: i32) -> Verdict {
-        let code = self.child.wait().map_err(|error| error.to_string())?.code();
+        let end = self.child.wait().map_err(|error| error.to_string())?;
+        let code = end.code().or(end.signal().map(|signal| 128 + signal));
         if code == Some(status) { Ok(()) } else { Err(format!("{code:?} after {:?}", self.shown)) }
     }
 }

@@ -5,11 +5,13 @@
 
 mod storm;
 
+use super::signals::{end_as, killed_by};
 use super::{EXIT_DUNIX, Failure, runtime};
 use crate::{
     admin::{client, discovery::Fabric},
     cli::{LabArgs, LabRoot},
 };
+use dunix_admin_api::ExitStatus;
 use dunix_lab::{LINK_NETWORK, Lab, LabConfig, LabEnd, LabError, NodeHandle, Root};
 use dunix_linux::signal::{take_signal, termination_signals};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -36,7 +38,7 @@ const REASON_WITHIN: Timespec = Timespec { tv_sec: 1, tv_nsec: 0 };
 /// Builds the lab, runs the program in it, and leaves nothing behind.
 pub fn run(args: &LabArgs) -> ExitCode {
     match run_lab(args) {
-        Ok(status) => ExitCode::from(status),
+        Ok(status) => end_as(status),
         Err(error) => {
             say!("dunix: {error}");
             ExitCode::from(EXIT_DUNIX)
@@ -44,7 +46,7 @@ pub fn run(args: &LabArgs) -> ExitCode {
     }
 }
 
-fn run_lab(args: &LabArgs) -> Result<u8, LabError> {
+fn run_lab(args: &LabArgs) -> Result<ExitStatus, LabError> {
     check(args)?;
     // Before any thread starts, so that none of them takes such a signal.
     let signals = termination_signals().map_err(|error| host("block signals", error.into()))?;
@@ -64,7 +66,7 @@ fn run_lab(args: &LabArgs) -> Result<u8, LabError> {
     let mut program =
         (!args.command.is_empty()).then(|| spawn(&name, &args.command)).transpose()?;
     let status = supervise(&lab, &signals, program.as_mut());
-    if matches!(status, Ok(EXIT_DUNIX)) {
+    if matches!(status, Ok(ExitStatus::Exited(EXIT_DUNIX))) {
         // The program often sees a dying lab before the lab has found out itself.
         let ended = PollFd::from_borrowed_fd(lab.end_descriptor(), PollFlags::IN);
         let _ = poll(&mut [ended], Some(&REASON_WITHIN));
@@ -92,7 +94,9 @@ pub(super) fn run_until_ended(
         if caught.is_some() { Err(LabError::Abandoned) } else { is_ready(node) }
     });
     let lab = match (started, caught) {
-        (Err(LabError::Abandoned), Some(signal)) => return Ok((signal_status(signal), None)),
+        (Err(LabError::Abandoned), Some(signal)) => {
+            return Ok((signal_status(signal).shell_code(), None));
+        }
         (started, _) => started?,
     };
     say!("{up}");
@@ -100,7 +104,7 @@ pub(super) fn run_until_ended(
     if lab.ended().is_none() {
         lab.nodes().iter().for_each(rest);
     }
-    Ok((status, lab.shutdown()))
+    Ok((status.shell_code(), lab.shutdown()))
 }
 
 /// Lets a node that is about to be ended have others wait for it, if they need it.
@@ -222,7 +226,11 @@ fn spawn(fabric: &str, command: &[OsString]) -> Result<Child, LabError> {
 }
 
 /// Waits for the first of: the program's end, the lab's end, a signal. Returns the exit status.
-fn supervise(lab: &Lab, signals: &OwnedFd, program: Option<&mut Child>) -> Result<u8, LabError> {
+fn supervise(
+    lab: &Lab,
+    signals: &OwnedFd,
+    program: Option<&mut Child>,
+) -> Result<ExitStatus, LabError> {
     let pidfd = match &program {
         Some(program) => Some(
             pidfd_open(Pid::from_child(program), PidfdFlags::empty())
@@ -246,10 +254,10 @@ fn supervise(lab: &Lab, signals: &OwnedFd, program: Option<&mut Child>) -> Resul
             && let Some(program) = program
         {
             let status = program.wait().map_err(|error| host("wait for the program", error))?;
-            return Ok(shell_status(status));
+            return Ok(status_of(status));
         }
         if raised(1) {
-            return Ok(EXIT_DUNIX);
+            return Ok(ExitStatus::Exited(EXIT_DUNIX));
         }
         if let Ok(Some(signal)) = take_signal(signals.as_fd()) {
             return Ok(signal_status(signal));
@@ -272,11 +280,11 @@ fn end_program(program: &mut Child) {
     let _ = program.wait();
 }
 
-fn shell_status(status: std::process::ExitStatus) -> u8 {
+fn status_of(status: std::process::ExitStatus) -> ExitStatus {
     let code = status.code().and_then(|code| u8::try_from(code).ok());
-    code.unwrap_or_else(|| status.signal().map_or(EXIT_DUNIX, signal_status))
+    status.signal().map_or(ExitStatus::Exited(code.unwrap_or(EXIT_DUNIX)), signal_status)
 }
 
-fn signal_status(signal: i32) -> u8 {
-    u8::try_from(128 + signal).unwrap_or(EXIT_DUNIX)
+fn signal_status(signal: i32) -> ExitStatus {
+    u8::try_from(signal).map_or(ExitStatus::Exited(EXIT_DUNIX), killed_by)
 }

@@ -18,7 +18,9 @@ mod terminal;
 
 pub use restore::restore;
 
-use super::{EXIT_DUNIX, EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND, Failure, find_fabric, runtime};
+use super::{
+    EXIT_DUNIX, EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND, Failure, find_fabric, runtime, signals::end_as,
+};
 use crate::{
     admin::{
         client::{self, ClientError, Connection},
@@ -26,7 +28,7 @@ use crate::{
     },
     cli::RunArgs,
 };
-use dunix_admin_api::{ErrorKind, NodeInfo, NodeState, Request, RunRequest};
+use dunix_admin_api::{ErrorKind, ExitStatus, NodeInfo, NodeState, Request, RunRequest};
 use std::{process::ExitCode, time::Duration};
 
 /// How long a program may take to start before anything is said.
@@ -36,13 +38,12 @@ const STARTS_WITHIN: Duration = Duration::from_secs(1);
 pub fn run(fabric: Option<&str>, args: &RunArgs) -> ExitCode {
     let status = find_fabric(fabric).and_then(|fabric| run_in(&fabric, args));
     match status {
-        Ok(status) => ExitCode::from(status),
+        Ok(status) => end_as(status),
         Err(failure) => failure.report(),
     }
 }
 
-/// Runs the program in a fabric and returns its exit status as a shell gives it.
-pub fn run_in(fabric: &Fabric, args: &RunArgs) -> Result<u8, Failure> {
+fn run_in(fabric: &Fabric, args: &RunArgs) -> Result<ExitStatus, Failure> {
     let with_terminal = terminal::is_wanted(args.pty);
     let request = request::build(args, with_terminal)
         .map_err(|message| Failure { message, status: EXIT_DUNIX })?;
@@ -73,7 +74,7 @@ async fn ask(
     fabric: &Fabric,
     request: RunRequest,
     signals: &mut relay::Signals,
-) -> Result<u8, ClientError> {
+) -> Result<ExitStatus, ClientError> {
     let with_terminal = request.terminal.is_some();
     let connection = Connection::open(fabric, Request::Run(Box::new(request))).await?;
     relay::relay(connection, signals, with_terminal, tell_of_rest(fabric)).await

@@ -13,13 +13,13 @@ use super::{
 use crate::admin::client::{ClientError, Connection, unexpected};
 use crate::commands::{
     EXIT_DUNIX,
-    signals::{SIGWINCH, catch},
+    signals::{self, SIGINT, SIGPIPE, SIGWINCH, catch, killed_by},
     table::printable,
 };
-use dunix_admin_api::{ClientFrame, ServerFrame, Stream, WINDOW_BYTES};
+use dunix_admin_api::{ClientFrame, ExitStatus, ServerFrame, Stream, WINDOW_BYTES};
 use rustix::io::Errno;
 use rustix::process::{Signal, getpid, kill_process};
-use std::io::Write;
+use std::io::{IsTerminal, Write};
 use std::{
     io,
     sync::{Arc, OnceLock},
@@ -61,13 +61,13 @@ impl Signals {
     }
 }
 
-/// Relays until the end; returns the exit status as a shell gives it. `waits` goes on until the program has started.
+/// Relays until the end; returns how dunix is to end. `waits` goes on until the program has started.
 pub(super) async fn relay(
     connection: Connection,
     signals: &mut Signals,
     with_terminal: bool,
     waits: impl Future<Output = ()>,
-) -> Result<u8, ClientError> {
+) -> Result<ExitStatus, ClientError> {
     let Connection { input: mut frames, output: mut socket } = connection;
     let (outgoing, mut queue) = mpsc::channel::<ClientFrame>(OUTGOING_FRAMES_MAX);
     tokio::spawn(async move {
@@ -92,8 +92,9 @@ pub(super) async fn relay(
                     // A thread that panicked has aborted the process.
                     if let Ok(Err((what, errno))) = finished.await {
                         let _ = writeln!(io::stderr(), "dunix: {what} of the program is lost: {errno}");
-                        return Ok(EXIT_DUNIX);
+                        return Ok(ExitStatus::Exited(EXIT_DUNIX));
                     }
+                    tell_of_death(status);
                     return Ok(status);
                 }
             }
@@ -133,7 +134,7 @@ impl Relay {
     }
 
     /// Acts on a frame; returns the exit status when the program has ended.
-    fn handle_frame(&mut self, frame: ServerFrame) -> Result<Option<u8>, ClientError> {
+    fn handle_frame(&mut self, frame: ServerFrame) -> Result<Option<ExitStatus>, ClientError> {
         match frame {
             ServerFrame::Warning(text) => say!("dunix: {}", printable(&text)),
             ServerFrame::Started { .. } if !self.started => self.handle_start()?,
@@ -142,7 +143,7 @@ impl Relay {
             ServerFrame::OutputEof(_) => {}
             ServerFrame::StdinCredit(bytes) => self.stdin_credit.add(bytes),
             ServerFrame::StdinClosed => self.stdin_credit.close(),
-            ServerFrame::Exited(status) => return Ok(Some(status.shell_code())),
+            ServerFrame::Exited(status) => return Ok(Some(status)),
             ServerFrame::Failed(error) => return Err(ClientError::Refused(error)),
             _ => return Err(unexpected()),
         }
@@ -159,7 +160,7 @@ impl Relay {
     }
 
     /// Acts on a signal; returns an exit status if dunix has to leave because of it.
-    async fn handle_signal(&mut self, number: u8) -> Option<u8> {
+    async fn handle_signal(&mut self, number: u8) -> Option<ExitStatus> {
         match number {
             SIGWINCH => self.send(ClientFrame::Resize(terminal::size())).await,
             SIGTSTP if self.started => self.stop().await,
@@ -167,7 +168,7 @@ impl Relay {
             // The program's terminal, or its wish to start, goes with this process.
             number if self.with_terminal || !self.started => {
                 self.raw_mode = None;
-                return Some(number + 128);
+                return Some(killed_by(number));
             }
             number => self.send(ClientFrame::Signal(number)).await,
         }
@@ -196,6 +197,18 @@ impl Relay {
         let written = stdout.finish().and(stderr.finish());
         drop(raw_mode);
         written.map_err(|errno| ("output", errno)).and(read)
+    }
+}
+
+/// Does for a program that a signal has killed what the caller's terminal and shell would have done if it had been theirs.
+fn tell_of_death(status: ExitStatus) {
+    let ExitStatus::Signaled { signal, core_dumped } = status else { return };
+    if signal == SIGINT {
+        terminal::pass_interrupt_on();
+    } else if signal != SIGPIPE && io::stderr().is_terminal() {
+        let name = signals::name(signal).unwrap_or_else(|| signal.to_string());
+        let core = if core_dumped { " (core dumped)" } else { "" };
+        say!("dunix: the program was killed by SIG{name}{core}");
     }
 }
 

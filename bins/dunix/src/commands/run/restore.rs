@@ -7,26 +7,26 @@ use crate::{
         discovery::Fabric,
     },
     cli::RestoreArgs,
-    commands::{Failure, find_fabric, runtime},
+    commands::{
+        Failure, find_fabric, runtime,
+        signals::{end_as, killed_by},
+    },
 };
-use dunix_admin_api::{ClientFrame, DATA_BYTES_MAX, Request, RestoreRequest};
+use dunix_admin_api::{ClientFrame, DATA_BYTES_MAX, ExitStatus, Request, RestoreRequest};
 use rustix::process::{getegid, geteuid};
 use serde_bytes::ByteBuf;
 use std::process::ExitCode;
 use tokio::{fs::File, io::AsyncReadExt};
 
-/// What is added to a signal's number in the exit status of who is ended by it.
-const SIGNALLED: u8 = 128;
-
 /// Restores the process; the exit status is as a shell's.
 pub fn restore(fabric: Option<&str>, args: &RestoreArgs) -> ExitCode {
     match find_fabric(fabric).and_then(|fabric| restore_in(&fabric, args)) {
-        Ok(status) => ExitCode::from(status),
+        Ok(status) => end_as(status),
         Err(failure) => failure.report(),
     }
 }
 
-fn restore_in(fabric: &Fabric, args: &RestoreArgs) -> Result<u8, Failure> {
+fn restore_in(fabric: &Fabric, args: &RestoreArgs) -> Result<ExitStatus, Failure> {
     let named = |message: String| dunix_failed(&format!("{}: {message}", args.file.display()));
     let image = std::fs::File::open(&args.file).map_err(|error| named(error.to_string()))?;
     if image.metadata().is_ok_and(|image| image.is_dir()) {
@@ -48,7 +48,7 @@ fn restore_in(fabric: &Fabric, args: &RestoreArgs) -> Result<u8, Failure> {
         let mut connection = Connection::open(fabric, Request::Restore(request)).await?;
         tokio::select! {
             sent = send(&mut connection, File::from_std(image)) => sent?,
-            Some(signal) = signals.next_fatal() => return Ok(SIGNALLED.saturating_add(signal)),
+            Some(signal) = signals.next_fatal() => return Ok(killed_by(signal)),
         }
         if wanted.is_some_and(|wanted| wanted.size != terminal::size()) {
             // A broken connection shows at the reading side.

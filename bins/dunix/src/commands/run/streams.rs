@@ -117,6 +117,7 @@ pub(super) fn read_stdin(
                 }
                 Ok(length) => {
                     credit.take(length);
+                    terminal::note_keys(&buffer[..length]);
                     ClientFrame::Stdin(ByteBuf::from(buffer[..length].to_vec()))
                 }
             };

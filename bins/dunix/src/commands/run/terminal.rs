@@ -6,16 +6,22 @@
 use crate::{admin::modes, cli::When};
 use dunix_admin_api::{TerminalRequest, TerminalSize};
 use rustix::{
-    process::getpgrp,
+    process::{Signal, getpgrp, kill_current_process_group},
     stdio::{stdin, stdout},
-    termios::{OptionalActions, Termios, isatty, tcgetattr, tcgetpgrp, tcgetwinsize, tcsetattr},
+    termios::{
+        LocalModes, OptionalActions, SpecialCodeIndex, Termios, isatty, tcgetattr, tcgetpgrp,
+        tcgetwinsize, tcsetattr,
+    },
 };
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, Once, PoisonError};
 
 const SIZE_DEFAULT: TerminalSize = TerminalSize { rows: 24, cols: 80 };
 
 /// What to restore; `None` while the terminal is as it was.
 static SAVED: Mutex<Option<Termios>> = Mutex::new(None);
+/// ^C has been typed while the terminal was raw.
+static IS_INTERRUPTED: AtomicBool = AtomicBool::new(false);
 static PANIC_HOOK: Once = Once::new();
 
 /// Whether the program gets a terminal. A background job does not: it may not touch the caller's.
@@ -68,6 +74,23 @@ impl RawMode {
 impl Drop for RawMode {
     fn drop(&mut self) {
         restore();
+    }
+}
+
+/// Looks for a key that would have sent SIGINT if the terminal were not raw.
+pub(super) fn note_keys(keys: &[u8]) {
+    if let Some(before) = &*SAVED.lock().unwrap_or_else(PoisonError::into_inner)
+        && before.local_modes.contains(LocalModes::ISIG)
+        && keys.contains(&before.special_codes[SpecialCodeIndex::VINTR])
+    {
+        IS_INTERRUPTED.store(true, Ordering::Relaxed);
+    }
+}
+
+/// Sends that signal now, if there was such a key: the script that has called dunix is to end with the program.
+pub(super) fn pass_interrupt_on() {
+    if IS_INTERRUPTED.load(Ordering::Relaxed) && tcgetpgrp(stdin()) == Ok(getpgrp()) {
+        let _ = kill_current_process_group(Signal::INT);
     }
 }
 
