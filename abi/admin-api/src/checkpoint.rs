@@ -46,6 +46,8 @@ pub struct RestoreRequest {
     pub node: Option<String>,
     /// Give it such a terminal in the place of its standard streams.
     pub terminal: Option<TerminalRequest>,
+    /// See [`RunRequest::has_one_output`](crate::RunRequest::has_one_output).
+    pub has_one_output: bool,
     pub uid: u32,
     pub gid: u32,
     /// Supplementary ones.

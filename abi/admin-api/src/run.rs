@@ -29,6 +29,8 @@ pub struct RunRequest {
     pub is_wrapper: bool,
     /// Give the program such a terminal; its output is then all [`Stream::Stdout`].
     pub terminal: Option<TerminalRequest>,
+    /// Without a terminal, too, standard error is one with standard output, so that what is written to them keeps its order.
+    pub has_one_output: bool,
 }
 
 impl RunRequest {

@@ -157,8 +157,12 @@ impl Backend {
         request: RunRequest,
         node: Option<NodeId>,
     ) -> Result<Running, AdminError> {
-        let Ends { theirs: [stdin, stdout, stderr], ours, .. } = self.pipe_ends()?;
-        let descriptors = vec![(stdin, vec![0]), (stdout, vec![1]), (stderr, vec![2])];
+        let Ends { theirs: [stdin, stdout, stderr], ours, .. } =
+            self.pipe_ends(request.has_one_output)?;
+        let descriptors = match ours.stderr {
+            Some(_) => vec![(stdin, vec![0]), (stdout, vec![1]), (stderr, vec![2])],
+            None => vec![(stdin, vec![0]), (stdout, vec![1, 2])],
+        };
         let handle = self.start(request, node, descriptors, None).await?;
         Ok(self.running(handle, ours))
     }
@@ -174,11 +178,16 @@ impl Backend {
         Ok(self.running(handle, ours))
     }
 
-    fn pipe_ends(&self) -> Result<Ends, AdminError> {
-        let pipe = || open_to_all().map_err(|errno| broke("a pipe", errno));
-        let ((in_read, stdin), (stdout, out_write), (stderr, err_write)) =
-            (pipe()?, pipe()?, pipe()?);
-        let ours = OwnEnds { stdin, stdout, stderr: Some(stderr), terminal: None };
+    fn pipe_ends(&self, has_one_output: bool) -> Result<Ends, AdminError> {
+        let broke = |errno| broke("a pipe", errno);
+        let pipe = || open_to_all().map_err(broke);
+        let ((in_read, stdin), (stdout, out_write)) = (pipe()?, pipe()?);
+        let (stderr, err_write) = if has_one_output {
+            (None, fcntl_dupfd_cloexec(&out_write, 0).map_err(broke)?)
+        } else {
+            pipe().map(|(read, write)| (Some(read), write))?
+        };
+        let ours = OwnEnds { stdin, stdout, stderr, terminal: None };
         Ok(Ends { theirs: [in_read, out_write, err_write], terminal: None, ours })
     }
 
@@ -401,7 +410,7 @@ impl AdminBackend for Backend {
             None => None,
         };
         let ends = match request.terminal {
-            None => self.pipe_ends()?,
+            None => self.pipe_ends(request.has_one_output)?,
             Some(wanted) => self.terminal_ends(wanted).await?,
         };
         let Ends { theirs, terminal, ours } = ends;

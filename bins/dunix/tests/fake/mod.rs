@@ -287,6 +287,7 @@ impl AdminBackend for Fake {
             is_pinned: false,
             is_wrapper: false,
             terminal: request.terminal,
+            has_one_output: request.has_one_output,
         };
         start(&request, Arc::clone(&self.hang_ups))
     }

@@ -18,6 +18,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("run_has_its_caller_s_terminal_settings", run_has_its_caller_s_terminal_settings),
     Scenario::new("run_s_streams_have_names", run_s_streams_have_names),
     Scenario::new("an_interrupt_ends_the_caller_s_script", an_interrupt_ends_the_caller_s_script),
+    Scenario::new("run_keeps_the_order_of_one_output", run_keeps_the_order_of_one_output),
     Scenario::new("run_relays_input", run_relays_input),
     Scenario::new("unknown_node_is_named", unknown_node_is_named),
     Scenario::new("dead_pids_are_errors", dead_pids_are_errors),
@@ -321,11 +322,20 @@ fn run_s_streams_have_names(lab: &Lab) -> Verdict {
     const SCRIPT: &str = r#"program='exec 3</dev/stdout
 for node in n2 n1 n3; do
     read line </dev/stdin; echo $line >/dev/stdout; echo $line >/dev/stderr
-    dunix move $$ $node >/dev/null || exit
+    "$0" move $$ $node >/dev/null || exit
 done'
-printf '%s\n' a b c | "$@" run --node n1 sh -c "$program" 2>&1 | sort | xargs"#;
+printf '%s\n' a b c | "$@" run --node n1 sh -c "$program" "$1" 2>&1 | sort | xargs"#;
     let outcome = in_caller_s_shell(lab, SCRIPT)?;
     if outcome.stdout == "a a b b c c\n" { Ok(()) } else { Err(outcome.to_string()) }
+}
+
+/// As a build's log has its errors where they have happened.
+fn run_keeps_the_order_of_one_output(lab: &Lab) -> Verdict {
+    const SCRIPT: &str = r#"program='for i in $(seq 300); do echo out $i; echo error $i >&2; done'
+for node in n1 n2; do
+    diff <(sh -c "$program" 2>&1) <("$@" run --node $node sh -c "$program" 2>&1) >&2 || exit
+done"#;
+    expect(&in_caller_s_shell(lab, SCRIPT)?, 0, "")
 }
 
 /// Runs a script of bash on this machine, to which `"$@"` is dunix.

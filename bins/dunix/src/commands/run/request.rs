@@ -1,6 +1,6 @@
 //! What the caller's process hands on to the program: arguments, environment, directory, umask, nice value, limits.
 
-use super::terminal;
+use super::{streams, terminal};
 use crate::cli::{PlaceArgs, RunArgs};
 use dunix_admin_api::{Placement, RunRequest};
 use rustix::process::{Resource, getrlimit};
@@ -42,6 +42,7 @@ pub(super) fn build(args: &RunArgs, with_terminal: bool) -> Result<RunRequest, S
         is_pinned: args.place.pin,
         is_wrapper: args.is_wrapper,
         terminal: with_terminal.then(terminal::request),
+        has_one_output: streams::has_one_output(),
     })
 }
 

@@ -1,6 +1,6 @@
 //! `dunix restore`: a process out of an image, with the caller's standard streams.
 
-use super::{dunix_failed, failure, relay, terminal};
+use super::{dunix_failed, failure, relay, streams, terminal};
 use crate::{
     admin::{
         client::{self, ClientError, Connection},
@@ -38,6 +38,7 @@ fn restore_in(fabric: &Fabric, args: &RestoreArgs) -> Result<ExitStatus, Failure
     let request = RestoreRequest {
         node: args.node.clone(),
         terminal: wanted,
+        has_one_output: streams::has_one_output(),
         uid: geteuid().as_raw(),
         gid: getegid().as_raw(),
         groups: groups.iter().map(|group| group.as_raw()).collect(),

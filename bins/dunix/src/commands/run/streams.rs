@@ -130,6 +130,12 @@ pub(super) fn read_stdin(
     Ok(())
 }
 
+/// Whether standard output and error lead to the same file, as after `2>&1`.
+pub(super) fn has_one_output() -> bool {
+    let file = |fd| rustix::fs::fstat(fd).map(|stat| (stat.st_dev, stat.st_ino));
+    file(stdio::stdout()).is_ok_and(|output| file(stdio::stderr()) == Ok(output))
+}
+
 /// Writes one output stream.
 pub(super) struct Writer {
     queue: std_mpsc::Sender<ByteBuf>,
