@@ -107,6 +107,8 @@ Examples:
 Without a terminal, SIGINT, SIGTERM, SIGHUP, SIGQUIT, SIGUSR1, SIGUSR2, SIGTSTP and SIGCONT go to
 the program's process group. If the connection to the fabric breaks, or input or output fails,
 dunix exits with 125. If dunix is killed, or this machine's node ends, that group gets SIGHUP.
+What outlives the program has a second more for its output, and gets SIGPIPE then: let a server that
+is left in the background write to a file.
 
 In a program of the fabric nothing is relayed: dunix goes to the node that is asked for, and becomes the program there.")]
 pub struct RunArgs {

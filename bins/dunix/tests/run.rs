@@ -140,7 +140,7 @@ fn open_input_does_not_delay_the_exit() {
 }
 
 #[test]
-fn what_outlives_the_program_does_not_delay_the_exit() {
+fn what_outlives_the_program_is_not_waited_for_long() {
     let fabric = Fabric::start("orphan");
     let start = Instant::now();
     let output = fabric.output(&["run", "sh", "-c", "sleep 30 & echo $!; echo done"]);

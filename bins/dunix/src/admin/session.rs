@@ -5,12 +5,12 @@
 //!                  [ stdin queue, <= WINDOW_BYTES ] -> program's stdin    -> StdinCredit
 //! program's stdout -> [ pump, <= WINDOW_BYTES unacknowledged ] -> Output -> client
 //! program's stderr -> [ likewise ]
-//! exit -> both pumps read what is there -> Exited
+//! exit -> both pumps read to the end -> Exited
 //! ```
 //!
 //! Invariants: `Exited` is the last frame, after every byte that the program wrote before it ended.
 //! A client that leaves earlier hangs the program up. A child that outlives the program and still
-//! holds its output does not delay the exit; what it writes later is refused (SIGPIPE).
+//! holds its output, if that is no terminal, is waited for a second; what it writes later is refused (SIGPIPE).
 
 use super::{
     AdminBackend, Running,
@@ -35,6 +35,7 @@ use tokio::{
     net::unix::{OwnedReadHalf, OwnedWriteHalf},
     sync::{Semaphore, mpsc, watch},
     task::JoinHandle,
+    time::{Instant, sleep_until},
 };
 
 /// Frames that wait for the socket; their senders wait when it is full.
@@ -44,6 +45,9 @@ const END_PAUSE_MIN: Duration = Duration::from_millis(20);
 const END_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Who reads single keys, and goes on after so many ends in a row, takes them for something else and gets no more.
 const RAW_ENDS_MAX: u32 = 4;
+/// How long the output of a program that has ended may stay open. A filter that it has started (`exec > >(tee log)`) ends just after it, a
+/// server may never.
+const OUTLIVED_FOR: Duration = Duration::from_secs(1);
 /// More than a terminal holds of output beyond what it counts (`FIONREAD`).
 const UNCOUNTED_BYTES_MAX: u64 = 256 << 10;
 
@@ -51,6 +55,8 @@ const UNCOUNTED_BYTES_MAX: u64 = 256 << 10;
 const _: () = assert!(DATA_BYTES_MAX <= dunix_wire::frame::STREAM_CHUNK_BYTES_MAX);
 
 type Outgoing = mpsc::Sender<ServerFrame>;
+/// Once the program has ended: until when more output is waited for.
+type Ended = Option<Instant>;
 
 /// Starts the program and relays until it ends or the client leaves.
 pub(crate) async fn run<B: AdminBackend>(
@@ -133,7 +139,7 @@ struct Session {
     stdin_pump: JoinHandle<()>,
     stdout: Pump,
     stderr: Option<Pump>,
-    ended: watch::Sender<bool>,
+    ended: watch::Sender<Ended>,
 }
 
 struct Pump {
@@ -153,7 +159,7 @@ impl Drop for Session {
 
 impl Session {
     fn new(mut running: Running, has_terminal: bool, outgoing: Outgoing) -> io::Result<Session> {
-        let (ended, watch_ended) = watch::channel(false);
+        let (ended, watch_ended) = watch::channel(None);
         let stdin_credit = Arc::new(Semaphore::new(WINDOW_BYTES as usize));
         let (stdin, queue) = mpsc::unbounded_channel();
         let null = || rustix::fs::open("/dev/null", OFlags::RDWR | OFlags::CLOEXEC, 0.into());
@@ -189,8 +195,10 @@ impl Session {
                 return Err(error);
             }
         };
+        // A terminal's output has no end to wait for.
+        let patience = if self.has_terminal { Duration::ZERO } else { OUTLIVED_FOR };
+        self.ended.send_replace(Some(Instant::now() + patience));
         // The client may be slow to take what is left; its credit still has to be heard.
-        self.ended.send_replace(true);
         while !self.outputs_finished() {
             tokio::select! {
                 () = self.wait_for_outputs() => {}
@@ -301,7 +309,7 @@ impl Pump {
         source: OwnedFd,
         stream: Stream,
         outgoing: Outgoing,
-        ended: watch::Receiver<bool>,
+        ended: watch::Receiver<Ended>,
     ) -> io::Result<Pump> {
         let credit = Arc::new(Semaphore::new(WINDOW_BYTES as usize));
         let source = non_blocking(source)?;
@@ -326,7 +334,7 @@ async fn pump_output(
     stream: Stream,
     credit: Arc<Semaphore>,
     outgoing: Outgoing,
-    mut ended: watch::Receiver<bool>,
+    mut ended: watch::Receiver<Ended>,
 ) {
     // What outlives the program may write faster than the client reads.
     let mut bytes_left: Option<u64> = None;
@@ -336,7 +344,7 @@ async fn pump_output(
         first.forget();
         let more = credit.available_permits().min(DATA_BYTES_MAX - 1);
         let more = credit.forget_permits(more);
-        if bytes_left.is_none() && *ended.borrow() {
+        if bytes_left.is_none() && ended.borrow().is_some() {
             let counted = rustix::io::ioctl_fionread(source.get_ref()).unwrap_or(0);
             bytes_left = Some(counted + UNCOUNTED_BYTES_MAX);
         }
@@ -355,10 +363,11 @@ async fn pump_output(
 async fn read_output(
     source: &AsyncFd<OwnedFd>,
     most: usize,
-    ended: &mut watch::Receiver<bool>,
+    ended: &mut watch::Receiver<Ended>,
 ) -> Option<ByteBuf> {
     loop {
-        let last_chance = *ended.borrow_and_update();
+        let (until, now) = (*ended.borrow_and_update(), Instant::now());
+        let last_chance = until.is_some_and(|until| until <= now);
         match try_read(source.get_ref(), most) {
             Ok(bytes) => return Some(bytes).filter(|bytes| !bytes.is_empty()),
             Err(Errno::INTR) => continue,
@@ -373,7 +382,8 @@ async fn read_output(
                 Ok(mut ready) => ready.clear_ready(),
                 Err(_) => return None,
             },
-            _ = ended.changed() => {}
+            _ = ended.changed(), if until.is_none() => {}
+            () = sleep_until(until.unwrap_or(now)), if until.is_some() => {}
         }
     }
 }
@@ -463,7 +473,8 @@ mod tests {
         let (most, _reader) = (PAGE.len() as u64 + UNCOUNTED_BYTES_MAX, read.try_clone().unwrap());
         rustix::io::write(&write, &PAGE).unwrap();
         let credit = Arc::new(Semaphore::new(PAGE.len()));
-        let ((outgoing, mut frames), (_end, ended)) = (mpsc::channel(1), watch::channel(true));
+        let ((outgoing, mut frames), (_end, ended)) =
+            (mpsc::channel(1), watch::channel(Some(Instant::now())));
         let source = non_blocking(read).unwrap();
         tokio::spawn(pump_output(source, Stream::Stdout, Arc::clone(&credit), outgoing, ended));
         let mut relayed = 0;
@@ -486,7 +497,8 @@ mod tests {
         let more = || splice(&near, None, &write, None, DATA_BYTES_MAX, SpliceFlags::NONBLOCK);
         let held: usize = std::iter::from_fn(|| more().ok().filter(|length| *length > 0)).sum();
         let credit = Arc::new(Semaphore::new(WINDOW_BYTES as usize));
-        let ((outgoing, mut frames), (_end, ended)) = (mpsc::channel(1), watch::channel(true));
+        let ((outgoing, mut frames), (_end, ended)) =
+            (mpsc::channel(1), watch::channel(Some(Instant::now())));
         let source = non_blocking(read).unwrap();
         tokio::spawn(pump_output(source, Stream::Stdout, credit, outgoing, ended));
         let mut relayed = 0;

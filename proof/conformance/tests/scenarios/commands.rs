@@ -19,6 +19,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("run_s_streams_have_names", run_s_streams_have_names),
     Scenario::new("an_interrupt_ends_the_caller_s_script", an_interrupt_ends_the_caller_s_script),
     Scenario::new("run_keeps_the_order_of_one_output", run_keeps_the_order_of_one_output),
+    Scenario::new("run_waits_for_a_filter_of_its_output", run_waits_for_a_filter_of_its_output),
     Scenario::new("run_relays_input", run_relays_input),
     Scenario::new("unknown_node_is_named", unknown_node_is_named),
     Scenario::new("dead_pids_are_errors", dead_pids_are_errors),
@@ -336,6 +337,18 @@ for node in n1 n2; do
     diff <(sh -c "$program" 2>&1) <("$@" run --node $node sh -c "$program" 2>&1) >&2 || exit
 done"#;
     expect(&in_caller_s_shell(lab, SCRIPT)?, 0, "")
+}
+
+/// This one writes only when the script has ended.
+fn run_waits_for_a_filter_of_its_output(lab: &Lab) -> Verdict {
+    for placement in ["--local", "--node=n2"] {
+        let outcome =
+            lab.dunix(&["run", placement, "bash", "-c", "exec > >(tac); echo a; echo b"])?;
+        if outcome.stdout != "b\na\n" {
+            return Err(format!("{placement}: {outcome}"));
+        }
+    }
+    Ok(())
 }
 
 /// Runs a script of bash on this machine, to which `"$@"` is dunix.
