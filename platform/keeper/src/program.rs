@@ -18,14 +18,22 @@ pub(crate) struct Found {
     pub(crate) argv: Vec<Vec<u8>>,
 }
 
-/// Finds the program and follows `#!` lines.
+/// Who reads a script that names no interpreter (execvp(3)).
+const SHELL: Script<'_> = Script { interpreter: b"/bin/sh", argument: None };
+
+/// Finds the program and follows `#!` lines. One that a user has named, and so is searched for, may be text without such a line; `ELIBACC`
+/// says that its interpreter is missing, not itself.
 pub(crate) fn find(program: &Program, argv: &[Vec<u8>]) -> Result<Found, Errno> {
     let named = candidate(program)?;
     let mut argv = argv.to_vec();
     let mut path = named.clone();
     let mut meant = program.meant;
-    for _ in 0..=script::DEPTH_MAX {
-        let file = open_executable(&path)?;
+    let is_users = program.search.is_some();
+    for depth in 0..=script::DEPTH_MAX {
+        let file = match open_executable(&path) {
+            Err(Errno::NOENT) if is_users && depth > 0 => Err(Errno::LIBACC),
+            opened => opened,
+        }?;
         if meant.take().is_some_and(|it| !fstat(&file).is_ok_and(|found| it.is_found(&found))) {
             return Err(Errno::NOENT);
         }
@@ -41,7 +49,9 @@ pub(crate) fn find(program: &Program, argv: &[Vec<u8>]) -> Result<Found, Errno> 
             let canonical = target.map_or(path, |target| target.into_bytes());
             return Ok(Found { file, path: canonical, exec_fn: named, argv });
         }
-        let Script { interpreter, argument } = script::parse(head).ok_or(Errno::NOEXEC)?;
+        let is_plain = is_users && depth == 0 && !head.starts_with(b"#!") && !head.contains(&0);
+        let script = script::parse(head).or(is_plain.then_some(SHELL));
+        let Script { interpreter, argument } = script.ok_or(Errno::NOEXEC)?;
         let rest = argv.drain(..).skip(1).collect::<Vec<_>>();
         argv.push(interpreter.to_vec());
         argv.extend(argument.map(<[u8]>::to_vec));
@@ -116,6 +126,20 @@ mod tests {
         rustix::io::write(&file, format!("#!/{}\n", "a".repeat(300)).as_bytes()).unwrap();
         let path = format!("/proc/self/fd/{}", file.as_raw_fd()).into_bytes();
         assert_eq!(find(&Program { path, ..Program::default() }, &[]).err(), Some(Errno::NOEXEC));
+    }
+
+    #[test]
+    fn only_what_a_user_names_may_lack_its_first_line() {
+        let errors = |text: &[u8]| {
+            let file = rustix::fs::memfd_create("script", rustix::fs::MemfdFlags::CLOEXEC).unwrap();
+            rustix::io::write(&file, text).unwrap();
+            let path = format!("/proc/self/fd/{}", file.as_raw_fd()).into_bytes();
+            [Some(Vec::new()), None]
+                .map(|search| find(&Program { path: path.clone(), search, meant: None }, &[]).err())
+        };
+        assert_eq!(errors(b"echo\n"), [None, Some(Errno::NOEXEC)]);
+        assert_eq!(errors(b"MZ\0\0"), [Some(Errno::NOEXEC); 2]);
+        assert_eq!(errors(b"#!/bin/sh\r\n"), [Some(Errno::LIBACC), Some(Errno::NOENT)]);
     }
 
     #[test]

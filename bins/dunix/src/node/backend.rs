@@ -273,6 +273,10 @@ fn explain(error: &RunError, program: &[u8], cwd: &[u8]) -> AdminError {
         (StartStep::Program, Errno::NOENT | Errno::NOTDIR) => {
             (ErrorKind::ProgramNotFound, format!("{name}: command not found"))
         }
+        (StartStep::Program, Errno::LIBACC) => (
+            ErrorKind::ProgramNotFound,
+            format!("{name}: the interpreter that its first line names is not found"),
+        ),
         (StartStep::Program, Errno::NOEXEC) => (
             ErrorKind::ProgramNotExecutable,
             format!("{name}: cannot execute: not a 64-bit x86 program or script"),

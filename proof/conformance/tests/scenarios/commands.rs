@@ -53,6 +53,13 @@ fn run_passes_statuses_on(lab: &Lab) -> Verdict {
     expect(&lab.dunix(&["run", "no-such-program"])?, 127, "no-such-program")?;
     expect(&lab.dunix(&["run", "--node", "n3", "no-such-program"])?, 127, "no-such-program")?;
     expect(&lab.dunix(&["run", "/etc/passwd"])?, 126, "/etc/passwd")?;
+    let write =
+        "cd /tmp; echo 'exit $1' >plain.sh; echo '#!/none' >lost.sh; chmod +x plain.sh lost.sh";
+    expect(&lab.dunix(&["run", "sh", "-c", write])?, 0, "")?;
+    for node in ["n1", "n2"] {
+        expect(&lab.dunix(&["run", "--node", node, "/tmp/plain.sh", "9"])?, 9, "")?;
+        expect(&lab.dunix(&["run", "--node", node, "/tmp/lost.sh"])?, 127, "interpreter")?;
+    }
     expect(&lab.dunix(&["run", "--cwd", "/no/such", "true"])?, 125, "/no/such")
 }
 
