@@ -93,6 +93,9 @@ pub enum Command {
 /// signals and wait work as on one machine. The program gets the caller's environment, working
 /// directory, umask, nice value, the settings of his terminal, and his soft limits (ulimit -c, -d,
 /// -f, -n, -s, -t, -v) as far as the node's hard ones allow.
+///
+/// It sees those files of the fabric's first machine that all users may read there, and what it
+/// writes stays in the fabric. A volume shows a directory whole, and changes it: dunix-volume(1).
 #[derive(Debug, Args)]
 #[command(after_long_help = "\
 Examples:

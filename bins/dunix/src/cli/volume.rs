@@ -20,8 +20,11 @@ Examples:
   dunix volume create scratch --size 2G --node n3        in the memory of n3
   dunix volume create notes --9p /run/notes.sock         files of a server
   dunix run mkdir /data && dunix volume mount data /data
-  dunix volume ls                                        absent: its node is away, or does not share it
-  dunix volume umount data && dunix volume rm data")]
+  dunix volume ls                                        absent: its node does not serve it now
+  dunix volume umount data && dunix volume rm data
+
+To work in this directory, though it is private, and to have the results there:
+  dunix volume create here --path . && dunix run -C / mkdir -p $PWD && dunix volume mount here $PWD")]
 pub struct VolumeArgs {
     #[command(subcommand)]
     pub command: VolumeCommand,

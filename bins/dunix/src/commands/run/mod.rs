@@ -34,6 +34,8 @@ use std::{process::ExitCode, time::Duration};
 /// How long a program may take to start before anything is said.
 const STARTS_WITHIN: Duration = Duration::from_secs(1);
 
+const HOW_TO_SHOW: &str = "the fabric does not see into it; a volume lets it: dunix help volume";
+
 /// Runs the program; the exit status is as a shell's.
 pub fn run(fabric: Option<&str>, args: &RunArgs) -> ExitCode {
     let status = find_fabric(fabric).and_then(|fabric| run_in(&fabric, args));
@@ -60,6 +62,9 @@ fn run_in(fabric: &Fabric, args: &RunArgs) -> Result<ExitStatus, Failure> {
                 if error.kind == ErrorKind::NoSuchDirectory && args.cwd.is_none() =>
             {
                 say!("dunix: {}; running in /", error.message);
+                if let Some(closed) = request::closed_part(&request) {
+                    say!("dunix: not all users may read {}, so {HOW_TO_SHOW}", closed.display());
+                }
                 ask(fabric, request::in_root(request), &mut signals).await
             }
             outcome => outcome,

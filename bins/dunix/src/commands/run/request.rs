@@ -8,12 +8,15 @@ use serde_bytes::ByteBuf;
 use std::{
     collections::BTreeMap,
     ffi::{OsStr, OsString},
-    os::unix::ffi::OsStrExt,
-    path::PathBuf,
+    os::unix::{ffi::OsStrExt, fs::MetadataExt},
+    path::{Path, PathBuf},
 };
 
 /// Umask if the kernel does not tell it.
 const UMASK_DEFAULT: u32 = 0o022;
+
+/// `S_IXOTH`.
+const SEARCHED_BY_ALL: u32 = 0o001;
 
 /// The limits of POSIX (getrlimit()), which are about one process. Linux's others count a user's things on a machine, or grant rights there.
 const LIMITS: [Resource; 7] = [
@@ -51,6 +54,12 @@ pub(super) fn in_root(mut request: RunRequest) -> RunRequest {
     request.cwd = ByteBuf::from(b"/");
     request.env.retain(|entry| !entry.starts_with(b"PWD=") && !entry.starts_with(b"OLDPWD="));
     request
+}
+
+/// The directory above that of a request which hides it from other users of this machine, and so from the fabric's tree.
+pub(super) fn closed_part(request: &RunRequest) -> Option<&Path> {
+    let is_closed = |part: &&Path| part.metadata().is_ok_and(|it| it.mode() & SEARCHED_BY_ALL == 0);
+    Path::new(OsStr::from_bytes(&request.cwd)).ancestors().skip(1).filter(is_closed).last()
 }
 
 fn placement(args: &PlaceArgs) -> Placement {
@@ -134,6 +143,25 @@ mod tests {
         assert_eq!(variables(&["-e", "A=x=y", "-C", "/"]), ["A=x=y", "B=2"]);
         assert_eq!(variables(&["--clear-env", "-e", "B", "-e", "C", "-e", "D="]), ["B=2", "D="]);
         assert!(environment(&args(&["-e", "=x"]), BTreeMap::new()).is_err());
+    }
+
+    #[test]
+    fn the_first_closed_directory_hides_all_below() {
+        let scratch = tempfile::tempdir_in("/tmp").unwrap();
+        let cwd = scratch.path().join("closed/too/work");
+        std::fs::create_dir_all(&cwd).unwrap();
+        let request = build(&args(&["-C", cwd.to_str().unwrap()]), false).unwrap();
+        let set_mode = |part, mode| {
+            let mode = std::os::unix::fs::PermissionsExt::from_mode(mode);
+            std::fs::set_permissions(scratch.path().join(part), mode).unwrap();
+        };
+        for part in ["", "closed", "closed/too"] {
+            set_mode(part, 0o755);
+        }
+        assert_eq!(closed_part(&request), None);
+        set_mode("closed", 0o750);
+        set_mode("closed/too", 0o700);
+        assert_eq!(closed_part(&request), Some(&*scratch.path().join("closed")));
     }
 
     #[test]
