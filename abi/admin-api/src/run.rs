@@ -27,9 +27,9 @@ pub struct RunRequest {
     pub is_pinned: bool,
     /// The program only waits for a child, and passes no signal on: a hang-up of its terminal is for that, too.
     pub is_wrapper: bool,
-    /// Give the program such a terminal; its output is then all [`Stream::Stdout`].
+    /// Give the program such a terminal for its standard input and output.
     pub terminal: Option<TerminalRequest>,
-    /// Without a terminal, too, standard error is one with standard output, so that what is written to them keeps its order.
+    /// Standard error is one with standard output, so that what is written to them keeps its order; else it is a pipe of its own.
     pub has_one_output: bool,
 }
 

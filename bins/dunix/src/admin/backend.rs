@@ -131,7 +131,7 @@ pub struct Running {
     pub stdin: OwnedFd,
     /// Where to read its standard output. For a terminal: the master.
     pub stdout: OwnedFd,
-    /// Where to read its standard error; `None` if that is one with the output, as on a terminal.
+    /// Where to read its standard error; `None` if that is one with the output.
     pub stderr: Option<OwnedFd>,
     pub control: Box<dyn RunControl>,
     /// Resolves when the program has ended and all that it wrote can be read from the descriptors.

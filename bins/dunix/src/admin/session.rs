@@ -255,7 +255,7 @@ impl Session {
             ClientFrame::StdinEof => self.stdin = None,
             ClientFrame::Credit { stream, bytes } => self.handle_credit(stream, bytes)?,
             // Nobody sees the terminal any more: that is a hang-up.
-            ClientFrame::OutputClosed(_) if self.has_terminal => {
+            ClientFrame::OutputClosed(Stream::Stdout) if self.has_terminal => {
                 return Err(io::ErrorKind::BrokenPipe.into());
             }
             ClientFrame::OutputClosed(stream) => {

@@ -152,43 +152,21 @@ impl Backend {
         self.processes.run(spec).await.map_err(|error| explain(&error, &program, &cwd))
     }
 
-    async fn run_with_pipes(
+    /// Makes the streams of a program.
+    async fn ends(
         &self,
-        request: RunRequest,
-        node: Option<NodeId>,
-    ) -> Result<Running, AdminError> {
-        let Ends { theirs: [stdin, stdout, stderr], ours, .. } =
-            self.pipe_ends(request.has_one_output)?;
-        let descriptors = match ours.stderr {
-            Some(_) => vec![(stdin, vec![0]), (stdout, vec![1]), (stderr, vec![2])],
-            None => vec![(stdin, vec![0]), (stdout, vec![1, 2])],
+        terminal: Option<TerminalRequest>,
+        has_one_output: bool,
+    ) -> Result<Ends, AdminError> {
+        let mut ends = match terminal {
+            Some(wanted) => self.terminal_ends(wanted).await?,
+            None => pipe_ends().map_err(|errno| broke("a pipe", errno))?,
         };
-        let handle = self.start(request, node, descriptors, None).await?;
-        Ok(self.running(handle, ours))
-    }
-
-    async fn run_at_terminal(
-        &self,
-        request: RunRequest,
-        node: Option<NodeId>,
-        wanted: TerminalRequest,
-    ) -> Result<Running, AdminError> {
-        let Ends { theirs: [slave, ..], terminal, ours } = self.terminal_ends(wanted).await?;
-        let handle = self.start(request, node, vec![(slave, vec![0, 1, 2])], terminal).await?;
-        Ok(self.running(handle, ours))
-    }
-
-    fn pipe_ends(&self, has_one_output: bool) -> Result<Ends, AdminError> {
-        let broke = |errno| broke("a pipe", errno);
-        let pipe = || open_to_all().map_err(broke);
-        let ((in_read, stdin), (stdout, out_write)) = (pipe()?, pipe()?);
-        let (stderr, err_write) = if has_one_output {
-            (None, fcntl_dupfd_cloexec(&out_write, 0).map_err(broke)?)
-        } else {
-            pipe().map(|(read, write)| (Some(read), write))?
-        };
-        let ours = OwnEnds { stdin, stdout, stderr, terminal: None };
-        Ok(Ends { theirs: [in_read, out_write, err_write], terminal: None, ours })
+        if !has_one_output {
+            let (read, write) = open_to_all().map_err(|errno| broke("a pipe", errno))?;
+            (ends.ours.stderr, ends.theirs[2]) = (Some(read), write);
+        }
+        Ok(ends)
     }
 
     async fn terminal_ends(&self, wanted: TerminalRequest) -> Result<Ends, AdminError> {
@@ -233,7 +211,7 @@ impl Backend {
 
 /// Both ends of the streams of a program.
 struct Ends {
-    /// Standard input, output and error; of a terminal thrice the same.
+    /// Standard input, output and error; some may be the same.
     theirs: [OwnedFd; 3],
     terminal: Option<ObjectId>,
     ours: OwnEnds,
@@ -413,11 +391,8 @@ impl AdminBackend for Backend {
             Some(name) => Some(self.find_node(name).await?),
             None => None,
         };
-        let ends = match request.terminal {
-            None => self.pipe_ends(request.has_one_output)?,
-            Some(wanted) => self.terminal_ends(wanted).await?,
-        };
-        let Ends { theirs, terminal, ours } = ends;
+        let Ends { theirs, terminal, ours } =
+            self.ends(request.terminal, request.has_one_output).await?;
         let asker = Asker { uid: request.uid, gid: request.gid, groups: request.groups };
         let spec = RestoreSpec { streams: theirs, terminal, node, asker };
         let restored = self.processes.restore(spec, parts).await;
@@ -503,11 +478,25 @@ impl AdminBackend for Backend {
         if tokio::time::timeout(CAUGHT_UP_WITHIN, each.join_all()).await.is_err() {
             tracing::warn!("a program starts before the last changes on this machine show");
         }
-        match request.terminal {
-            None => self.run_with_pipes(request, node).await,
-            Some(wanted) => self.run_at_terminal(request, node, wanted).await,
-        }
+        let Ends { theirs: [stdin, stdout, stderr], terminal, ours } =
+            self.ends(request.terminal, request.has_one_output).await?;
+        let descriptors = match (terminal.is_some(), request.has_one_output) {
+            (true, true) => vec![(stdin, vec![0, 1, 2])],
+            (true, false) => vec![(stdin, vec![0, 1]), (stderr, vec![2])],
+            (false, true) => vec![(stdin, vec![0]), (stdout, vec![1, 2])],
+            (false, false) => vec![(stdin, vec![0]), (stdout, vec![1]), (stderr, vec![2])],
+        };
+        let handle = self.start(request, node, descriptors, terminal).await?;
+        Ok(self.running(handle, ours))
     }
+}
+
+/// A pipe for the input, and one for output and errors.
+fn pipe_ends() -> Result<Ends, Errno> {
+    let ((in_read, stdin), (stdout, out_write)) = (open_to_all()?, open_to_all()?);
+    let theirs = [in_read, fcntl_dupfd_cloexec(&out_write, 0)?, out_write];
+    let ours = OwnEnds { stdin, stdout, stderr: None, terminal: None };
+    Ok(Ends { theirs, terminal: None, ours })
 }
 
 /// A pipe that who has an end may open by that one's name, as in `echo >/dev/stderr`. It stays this daemon's, by which moves know that they

@@ -20,6 +20,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("an_interrupt_ends_the_caller_s_script", an_interrupt_ends_the_caller_s_script),
     Scenario::new("run_keeps_the_order_of_one_output", run_keeps_the_order_of_one_output),
     Scenario::new("run_waits_for_a_filter_of_its_output", run_waits_for_a_filter_of_its_output),
+    Scenario::new("errors_are_led_away_from_a_terminal", errors_are_led_away_from_a_terminal),
     Scenario::new("run_relays_input", run_relays_input),
     Scenario::new("unknown_node_is_named", unknown_node_is_named),
     Scenario::new("dead_pids_are_errors", dead_pids_are_errors),
@@ -397,6 +398,24 @@ for node in 'n1', 'n2':
     outside, inside = shown.readline(), shown.readline()
     os.write(master, b'abcd\b\r')
     assert (inside, line := shown.readline()) == (outside, b'3\n'), (outside, inside, line)
+    assert os.wait()[1] == 0
+"#;
+    expect(&in_caller_s_python(lab, SCRIPT)?, 0, "")
+}
+
+/// `dunix run make 2>errors`.
+fn errors_are_led_away_from_a_terminal(lab: &Lab) -> Verdict {
+    const SCRIPT: &str = r#"
+import os, pty, sys
+for node in 'n1', 'n2':
+    errors, theirs = os.pipe()
+    client, master = pty.fork()
+    if client == 0:
+        os.dup2(theirs, 2)
+        os.execv(sys.argv[1], [*sys.argv[1:], 'run', '--node', node, 'sh', '-c', 'echo error >&2; test -t 0 -a -t 1; echo $?'])
+    os.close(theirs)
+    shown = open(master, 'rb')
+    assert (found := (shown.readline(), open(errors).read())) == (b'0\r\n', 'error\n'), found
     assert os.wait()[1] == 0
 "#;
     expect(&in_caller_s_python(lab, SCRIPT)?, 0, "")

@@ -45,7 +45,7 @@ pub(super) fn build(args: &RunArgs, with_terminal: bool) -> Result<RunRequest, S
         is_pinned: args.place.pin,
         is_wrapper: args.is_wrapper,
         terminal: with_terminal.then(terminal::request),
-        has_one_output: streams::has_one_output(),
+        has_one_output: streams::has_one_output(with_terminal),
     })
 }
 

@@ -38,7 +38,7 @@ fn restore_in(fabric: &Fabric, args: &RestoreArgs) -> Result<ExitStatus, Failure
     let request = RestoreRequest {
         node: args.node.clone(),
         terminal: wanted,
-        has_one_output: streams::has_one_output(),
+        has_one_output: streams::has_one_output(with_terminal),
         uid: geteuid().as_raw(),
         gid: getegid().as_raw(),
         groups: groups.iter().map(|group| group.as_raw()).collect(),

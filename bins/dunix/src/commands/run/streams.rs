@@ -130,8 +130,12 @@ pub(super) fn read_stdin(
     Ok(())
 }
 
-/// Whether standard output and error lead to the same file, as after `2>&1`.
-pub(super) fn has_one_output() -> bool {
+/// Whether standard output and error lead to the same file, as after `2>&1`. A program's terminal has both, unless the caller has led the errors
+/// away from his own.
+pub(super) fn has_one_output(with_terminal: bool) -> bool {
+    if with_terminal {
+        return isatty(stdio::stderr()) || !isatty(stdio::stdout());
+    }
     let file = |fd| rustix::fs::fstat(fd).map(|stat| (stat.st_dev, stat.st_ino));
     file(stdio::stdout()).is_ok_and(|output| file(stdio::stderr()) == Ok(output))
 }
