@@ -140,6 +140,8 @@ pub enum ServerFrame {
     Exited(ExitStatus),
     /// What is not as it was asked for, for people; comes before `Started`.
     Warning(String),
+    /// A [job](crate::RunRequest::is_job) has been stopped by this signal; what it wrote to its terminal has come before.
+    Stopped(u8),
 }
 
 /// Why bytes are no frame, or a frame cannot be bytes.

@@ -27,6 +27,8 @@ pub struct RunRequest {
     pub is_pinned: bool,
     /// The program only waits for a child, and passes no signal on: a hang-up of its terminal is for that, too.
     pub is_wrapper: bool,
+    /// The client takes its stops for its own ([`ServerFrame::Stopped`](crate::ServerFrame::Stopped)), so ^Z stops it, though it leads a session.
+    pub is_job: bool,
     /// Give the program such a terminal for its standard input and output.
     pub terminal: Option<TerminalRequest>,
     /// Standard error is one with standard output, so that what is written to them keeps its order; else it is a pipe of its own.

@@ -107,6 +107,7 @@ Examples:
   dunix run --pin -- ./benchmark             never moved for load
   tar c src | dunix run -- tar tv            standard input is relayed
 
+^Z stops the program and dunix with it; fg and bg continue both.
 Without a terminal, SIGINT, SIGTERM, SIGHUP, SIGQUIT, SIGUSR1, SIGUSR2, SIGTSTP and SIGCONT go to
 the program's process group. If the connection to the fabric breaks, or input or output fails,
 dunix exits with 125. If dunix is killed, or this machine's node ends, that group gets SIGHUP.

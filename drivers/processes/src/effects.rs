@@ -34,9 +34,13 @@ impl Node {
                 let root = self.with(|state, _| state.roots.remove(&pid));
                 if let Some(root) = root {
                     // Whoever ran it may have lost interest.
-                    let _ = root.send(RootEnd { status, rusage });
+                    let _ = root.end.send(RootEnd { status, rusage });
                 }
             }
+            Effect::RootStopped { pid, signal } => self.look(|state| {
+                // One that has not been heard of yet says as much.
+                let _ = state.roots.get(&pid).map(|root| root.stops.try_send(signal));
+            }),
             Effect::Gone { pid } => {
                 self.forget(pid);
                 // Moves that waited for it have nobody to wait for any more.

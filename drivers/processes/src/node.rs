@@ -190,7 +190,7 @@ pub(crate) struct State {
     /// Those with [`Local::forked_by`], and since when.
     pub(crate) unbound: BTreeMap<Pid, Instant>,
     pub(crate) launches: BTreeMap<u64, Launching>,
-    pub(crate) roots: BTreeMap<Pid, tokio::sync::oneshot::Sender<RootEnd>>,
+    pub(crate) roots: BTreeMap<Pid, crate::run::Launcher>,
     /// Calls that wait for a process or thread to be set up; each goes on when its sender is dropped.
     pub(crate) held_orders: Vec<(Pid, tokio::sync::oneshot::Sender<()>)>,
     pub(crate) stories: Stories,

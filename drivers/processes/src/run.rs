@@ -11,7 +11,7 @@ use dunix_proc_table::RootSpec;
 use dunix_wire::processes::{Credentials, ExecImage, StartStep, Treatment};
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 
 /// Where a shell looks for programs if `PATH` is not set.
 pub(crate) const DEFAULT_PATH: &[u8] = b"/usr/local/bin:/usr/bin:/bin";
@@ -40,6 +40,8 @@ pub struct RunSpec {
     pub soft_limits: Vec<(u32, u64)>,
     /// See [`RootSpec::is_wrapper`].
     pub is_wrapper: bool,
+    /// See [`RootSpec::is_job`].
+    pub is_job: bool,
     /// Descriptors with the numbers that they get.
     pub descriptors: Vec<(OwnedFd, Vec<i32>)>,
     /// The session's controlling terminal, if the descriptors are its.
@@ -54,6 +56,22 @@ pub struct RunHandle {
     pub pid: Pid,
     /// Resolves when it has ended, wherever it was then.
     pub end: oneshot::Receiver<RootEnd>,
+    /// The signals that stop it, if it is a [job](RunSpec::is_job).
+    pub stops: mpsc::Receiver<u8>,
+}
+
+/// The node's side of a [`RunHandle`].
+#[derive(Debug)]
+pub(crate) struct Launcher {
+    pub(crate) end: oneshot::Sender<RootEnd>,
+    pub(crate) stops: mpsc::Sender<u8>,
+}
+
+impl Launcher {
+    pub(crate) fn of(pid: Pid) -> (Launcher, RunHandle) {
+        let ((tell_end, end), (tell_stop, stops)) = (oneshot::channel(), mpsc::channel(1));
+        (Launcher { end: tell_end, stops: tell_stop }, RunHandle { pid, end, stops })
+    }
 }
 
 /// Why a command did not run.
@@ -93,7 +111,8 @@ impl RunError {
 
 impl Node {
     pub(crate) async fn run(self: &Arc<Node>, mut run: RunSpec) -> Result<RunHandle, RunError> {
-        let (pid, end) = self.begin_root_with_room(&run).await?;
+        let root = self.begin_root_with_room(&run).await?;
+        let pid = root.pid;
         let started = match self.place_root(&run, pid) {
             Placement::Here => self.run_here(pid, run).await,
             Placement::OnlyAt(node) => self.run_at(node, pid, &mut run).await,
@@ -102,25 +121,24 @@ impl Node {
                 Err(error) => {
                     tracing::info!(%pid, %node, %error, "a root starts here instead");
                     self.end_root(pid);
-                    let (pid, end) = self.begin_root(&run)?;
-                    let here = self.run_here(pid, run).await;
-                    return self.conclude_run(pid, end, here);
+                    let root = self.begin_root(&run)?;
+                    let here = self.run_here(root.pid, run).await;
+                    return self.conclude_run(root, here);
                 }
             },
         };
-        self.conclude_run(pid, end, started)
+        self.conclude_run(root, started)
     }
 
     fn conclude_run(
         &self,
-        pid: Pid,
-        end: oneshot::Receiver<RootEnd>,
+        root: RunHandle,
         started: Result<(), RunError>,
     ) -> Result<RunHandle, RunError> {
         match started {
-            Ok(()) => Ok(RunHandle { pid, end }),
+            Ok(()) => Ok(root),
             Err(error) => {
-                self.end_root(pid);
+                self.end_root(root.pid);
                 Err(error)
             }
         }
@@ -152,10 +170,7 @@ impl Node {
     }
 
     /// Begins a root once its user has room for it.
-    async fn begin_root_with_room(
-        self: &Arc<Node>,
-        run: &RunSpec,
-    ) -> Result<(Pid, oneshot::Receiver<RootEnd>), RunError> {
+    async fn begin_root_with_room(self: &Arc<Node>, run: &RunSpec) -> Result<RunHandle, RunError> {
         for _ in 0..LOANS_MAX {
             match self.begin_root(run) {
                 Err(RunError::Limited) => {}
@@ -166,27 +181,31 @@ impl Node {
         Err(RunError::Limited)
     }
 
-    fn begin_root(&self, run: &RunSpec) -> Result<(Pid, oneshot::Receiver<RootEnd>), RunError> {
+    fn begin_root(&self, run: &RunSpec) -> Result<RunHandle, RunError> {
         let credentials = Credentials::of_user(run.uid);
         let name = run.program.rsplit(|&b| b == b'/').next().unwrap_or(&[]);
         let comm = String::from_utf8_lossy(name).chars().take(15).collect();
-        let root =
-            RootSpec { credentials, terminal: run.terminal, comm, is_wrapper: run.is_wrapper };
-        let (sender, end) = oneshot::channel();
+        let root = RootSpec {
+            credentials,
+            terminal: run.terminal,
+            comm,
+            is_wrapper: run.is_wrapper,
+            is_job: run.is_job,
+        };
         let begun = self.with(|state, now| {
             if state.lacks_room(run.uid).is_some() {
                 return Err(RunError::Limited);
             }
             let table = |errno| RunError::Table(crate::call::errno_of(errno));
             let pid = state.table.spawn_root(now, root).map_err(table)?;
-            state.roots.insert(pid, sender);
-            Ok((pid, end))
-        });
-        let (pid, end) = begun?;
+            let (launcher, handle) = Launcher::of(pid);
+            state.roots.insert(pid, launcher);
+            Ok(handle)
+        })?;
         if let Some(terminal) = run.terminal {
-            self.extension.handle_root(pid, terminal);
+            self.extension.handle_root(begun.pid, terminal);
         }
-        Ok((pid, end))
+        Ok(begun)
     }
 
     /// A root never ran: nobody is told of its end.

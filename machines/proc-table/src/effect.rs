@@ -42,6 +42,8 @@ pub enum Effect {
     Reply { token: Token, result: Result<Answer, Errno> },
     /// A root that was launched here has ended, wherever it ran last.
     RootExited { pid: Pid, status: ExitStatus, rusage: Rusage },
+    /// A root that was launched here as a [job](crate::RootSpec::is_job) has been stopped by this signal.
+    RootStopped { pid: Pid, signal: u8 },
     /// The process is no longer on this node (ended, moved, or lost with the node that it was moving
     /// to: then its host process must not go on): drop its slot, host
     /// numbers and descriptions. For a zombie this comes before the reaping.

@@ -332,6 +332,15 @@ impl ProcTable {
             }
             return;
         };
+        // As with any child, its next node may have spoken first.
+        if let ChildChange::Stopped { .. } | ChildChange::Continued { .. } = change
+            && let Some(ran) = root.ran.as_mut().filter(|ran| version > **ran)
+        {
+            *ran = version;
+            if let ChildChange::Stopped { signal, .. } = change {
+                self.effects.push_back(Effect::RootStopped { pid: child, signal });
+            }
+        }
         if version <= root.version && !matches!(change, ChildChange::Ended { .. }) {
             return;
         }

@@ -17,7 +17,8 @@ impl ProcTable {
         self.begin(now);
         let pid = self.new_number();
         if let Ok(pid) = pid {
-            let parent = ParentLink { node: Some(self.config.node), ..ParentLink::ORPHAN };
+            let group = spec.is_job.then_some((Pid::INIT, pid));
+            let parent = ParentLink { node: Some(self.config.node), group, ..ParentLink::ORPHAN };
             let process = Process {
                 parent,
                 terminal: spec.terminal,
@@ -28,7 +29,10 @@ impl ProcTable {
                 ..Process::blank(pid)
             };
             self.processes.insert(pid, process);
-            self.roots.insert(pid, Root { node: self.config.node, version: 1 });
+            self.roots.insert(
+                pid,
+                Root { node: self.config.node, version: 1, ran: spec.is_job.then_some(0) },
+            );
             self.announce_member(pid, false);
         }
         self.finish();

@@ -25,6 +25,9 @@ pub struct RootSpec {
     pub comm: String,
     /// It only waits for a child, and passes no signal on: a hang-up is for that, too.
     pub is_wrapper: bool,
+    /// Its launcher continues it after a stop, as a shell would: its group is not orphaned, and
+    /// [`Effect::RootStopped`](crate::Effect::RootStopped) is awaited.
+    pub is_job: bool,
 }
 
 /// Which children a wait is for (waitid(2)).

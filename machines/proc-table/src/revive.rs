@@ -205,7 +205,7 @@ impl ProcTable {
         process.comm = crate::fork::cut_comm(process.comm);
         process.threads = threads.iter().copied().collect();
         if is_root {
-            self.roots.insert(pid, Root { node, version: process.version });
+            self.roots.insert(pid, Root { node, version: process.version, ran: None });
         }
         self.tombstones.remove(pid);
         self.processes.insert(pid, process);

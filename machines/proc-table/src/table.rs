@@ -21,6 +21,8 @@ use dunix_wire::processes::{ProcMessage, SignalSerial};
 pub(crate) struct Root {
     pub(crate) node: NodeId,
     pub(crate) version: u64,
+    /// Of a [job](crate::RootSpec::is_job): the version at which it last stopped or went on.
+    pub(crate) ran: Option<u64>,
 }
 
 /// What host processes were that have ended or were left: kernels name them for ever in what they last used

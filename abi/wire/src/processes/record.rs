@@ -107,7 +107,7 @@ pub struct ParentLink {
     /// Where the parent is believed to run. For INIT: the node that launched this root and wants
     /// its exit, or `None` for an orphan, which nobody waits for.
     pub node: Option<NodeId>,
-    /// The parent's group and session, 0-free; `None` for INIT.
+    /// The parent's group and session, 0-free; `None` for INIT, unless that stands for a launcher whose job this root is.
     pub group: Option<(Pid, Pid)>,
     /// The parent's version when it said so; older news of it is stale. 0: it has not made this child, and has said nothing yet.
     pub version: u64,

@@ -134,6 +134,8 @@ pub struct Running {
     /// Where to read its standard error; `None` if that is one with the output.
     pub stderr: Option<OwnedFd>,
     pub control: Box<dyn RunControl>,
+    /// The signals that stop it, if it is a [job](RunRequest::is_job).
+    pub stops: mpsc::Receiver<u8>,
     /// Resolves when the program has ended and all that it wrote can be read from the descriptors.
     pub exit: Pin<Box<dyn Future<Output = ExitStatus> + Send>>,
 }

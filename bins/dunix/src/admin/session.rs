@@ -5,6 +5,7 @@
 //!                  [ stdin queue, <= WINDOW_BYTES ] -> program's stdin    -> StdinCredit
 //! program's stdout -> [ pump, <= WINDOW_BYTES unacknowledged ] -> Output -> client
 //! program's stderr -> [ likewise ]
+//! stop -> the first pump reads what is there -> Stopped
 //! exit -> both pumps read to the end -> Exited
 //! ```
 //!
@@ -147,6 +148,24 @@ struct Pump {
     task: JoinHandle<()>,
 }
 
+/// What a pump hears of the program.
+struct Fate {
+    ended: watch::Receiver<Ended>,
+    stops: mpsc::Receiver<u8>,
+    /// One of them that the client has yet to be told.
+    stopped_by: Option<u8>,
+}
+
+impl Fate {
+    fn without_stops(ended: watch::Receiver<Ended>) -> Fate {
+        Fate { ended, stops: no_stops(), stopped_by: None }
+    }
+}
+
+fn no_stops() -> mpsc::Receiver<u8> {
+    mpsc::channel(1).1
+}
+
 impl Drop for Session {
     fn drop(&mut self) {
         self.stdin_pump.abort();
@@ -167,9 +186,12 @@ impl Session {
         let pump =
             pump_stdin(sink, queue, Arc::clone(&stdin_credit), outgoing.clone(), has_terminal);
         let source = std::mem::replace(&mut running.stdout, null()?);
-        let stdout = Pump::start(source, Stream::Stdout, outgoing.clone(), watch_ended.clone())?;
+        let stops = std::mem::replace(&mut running.stops, no_stops());
+        let fate = Fate { ended: watch_ended.clone(), stops, stopped_by: None };
+        let stdout = Pump::start(source, Stream::Stdout, outgoing.clone(), fate)?;
+        let fate = Fate::without_stops(watch_ended);
         let stderr = match running.stderr.take() {
-            Some(fd) => Some(Pump::start(fd, Stream::Stderr, outgoing.clone(), watch_ended)?),
+            Some(fd) => Some(Pump::start(fd, Stream::Stderr, outgoing.clone(), fate)?),
             None => None,
         };
         let stdin_pump = tokio::spawn(pump);
@@ -305,15 +327,10 @@ impl Session {
 }
 
 impl Pump {
-    fn start(
-        source: OwnedFd,
-        stream: Stream,
-        outgoing: Outgoing,
-        ended: watch::Receiver<Ended>,
-    ) -> io::Result<Pump> {
+    fn start(source: OwnedFd, stream: Stream, outgoing: Outgoing, fate: Fate) -> io::Result<Pump> {
         let credit = Arc::new(Semaphore::new(WINDOW_BYTES as usize));
         let source = non_blocking(source)?;
-        let task = tokio::spawn(pump_output(source, stream, Arc::clone(&credit), outgoing, ended));
+        let task = tokio::spawn(pump_output(source, stream, Arc::clone(&credit), outgoing, fate));
         Ok(Pump { credit, task })
     }
 }
@@ -334,7 +351,7 @@ async fn pump_output(
     stream: Stream,
     credit: Arc<Semaphore>,
     outgoing: Outgoing,
-    mut ended: watch::Receiver<Ended>,
+    mut fate: Fate,
 ) {
     // What outlives the program may write faster than the client reads.
     let mut bytes_left: Option<u64> = None;
@@ -344,11 +361,11 @@ async fn pump_output(
         first.forget();
         let more = credit.available_permits().min(DATA_BYTES_MAX - 1);
         let more = credit.forget_permits(more);
-        if bytes_left.is_none() && ended.borrow().is_some() {
+        if bytes_left.is_none() && fate.ended.borrow().is_some() {
             let counted = rustix::io::ioctl_fionread(source.get_ref()).unwrap_or(0);
             bytes_left = Some(counted + UNCOUNTED_BYTES_MAX);
         }
-        let Some(bytes) = read_output(&source, 1 + more, &mut ended).await else { break };
+        let Some(bytes) = read_output(&source, 1 + more, &mut fate, &outgoing).await else { break };
         bytes_left = bytes_left.map(|left| left.saturating_sub(bytes.len() as u64));
         credit.add_permits(1 + more - bytes.len());
         if outgoing.send(ServerFrame::Output { stream, bytes }).await.is_err() {
@@ -359,11 +376,12 @@ async fn pump_output(
     let _ = outgoing.send(ServerFrame::OutputEof(stream)).await;
 }
 
-/// Reads at most so many bytes; `None` at the end.
+/// Reads at most so many bytes; `None` at the end. Tells of a stop when nothing is left from before it.
 async fn read_output(
     source: &AsyncFd<OwnedFd>,
     most: usize,
-    ended: &mut watch::Receiver<Ended>,
+    Fate { ended, stops, stopped_by }: &mut Fate,
+    outgoing: &Outgoing,
 ) -> Option<ByteBuf> {
     loop {
         let (until, now) = (*ended.borrow_and_update(), Instant::now());
@@ -376,7 +394,11 @@ async fn read_output(
             // EIO: a terminal without a slave side is at its end.
             Err(_) => return None,
         }
+        if let Some(signal) = stopped_by.take() {
+            outgoing.send(ServerFrame::Stopped(signal)).await.ok()?;
+        }
         tokio::select! {
+            Some(signal) = stops.recv() => *stopped_by = Some(signal),
             ready = source.readable() => match ready {
                 // The read above found nothing; a read after this wait finds what made it ready.
                 Ok(mut ready) => ready.clear_ready(),
@@ -476,7 +498,13 @@ mod tests {
         let ((outgoing, mut frames), (_end, ended)) =
             (mpsc::channel(1), watch::channel(Some(Instant::now())));
         let source = non_blocking(read).unwrap();
-        tokio::spawn(pump_output(source, Stream::Stdout, Arc::clone(&credit), outgoing, ended));
+        tokio::spawn(pump_output(
+            source,
+            Stream::Stdout,
+            Arc::clone(&credit),
+            outgoing,
+            Fate::without_stops(ended),
+        ));
         let mut relayed = 0;
         while let Some(ServerFrame::Output { bytes, .. }) = frames.recv().await {
             relayed += bytes.len() as u64;
@@ -500,7 +528,13 @@ mod tests {
         let ((outgoing, mut frames), (_end, ended)) =
             (mpsc::channel(1), watch::channel(Some(Instant::now())));
         let source = non_blocking(read).unwrap();
-        tokio::spawn(pump_output(source, Stream::Stdout, credit, outgoing, ended));
+        tokio::spawn(pump_output(
+            source,
+            Stream::Stdout,
+            credit,
+            outgoing,
+            Fate::without_stops(ended),
+        ));
         let mut relayed = 0;
         while let Some(ServerFrame::Output { bytes, .. }) = frames.recv().await {
             relayed += bytes.len();

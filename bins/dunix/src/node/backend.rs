@@ -144,6 +144,7 @@ impl Backend {
             nice: request.nice,
             soft_limits: request.soft_limits,
             is_wrapper: request.is_wrapper,
+            is_job: request.is_job,
             descriptors,
             terminal,
             node,
@@ -186,8 +187,7 @@ impl Backend {
 
     fn running(&self, handle: RunHandle, ours: OwnEnds) -> Running {
         let OwnEnds { stdin, stdout, stderr, terminal } = ours;
-        let pid = handle.pid;
-        let end = handle.end;
+        let RunHandle { pid, end, stops } = handle;
         Running {
             pid,
             node: self.config.node,
@@ -201,6 +201,7 @@ impl Backend {
                 processes: self.processes.clone(),
                 runtime: tokio::runtime::Handle::current(),
             }),
+            stops,
             exit: Box::pin(async move {
                 // The table forgets a root only when its node dies.
                 end.await.map_or(KILLED, |end| exit_status(end.status))

@@ -286,6 +286,7 @@ impl AdminBackend for Fake {
             placement: Placement::Policy,
             is_pinned: false,
             is_wrapper: false,
+            is_job: false,
             terminal: request.terminal,
             has_one_output: request.has_one_output,
         };
@@ -399,6 +400,7 @@ fn start(request: &RunRequest, hang_ups: Arc<AtomicU32>) -> Result<Running, Admi
         stdout,
         stderr,
         control: Box::new(Control { group, terminal, hang_ups }),
+        stops: tokio::sync::mpsc::channel(1).1,
         exit: Box::pin(async move { status(exit.await.unwrap()) }),
     })
 }

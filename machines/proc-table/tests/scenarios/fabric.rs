@@ -45,7 +45,8 @@ impl Stage for Fabric {
             }
             ["join", node] => self.join(node_of(node), out),
             ["start", node] => self.add(node_of(node)),
-            ["root", node, name] => self.root(node_of(node), name, out),
+            ["root", node, name] => self.root(node_of(node), name, false, out),
+            ["job", node, name] => self.root(node_of(node), name, true, out),
             ["fork", parent, name] => {
                 let parent = self.pid(parent);
                 self.fork(parent, name, out);
@@ -251,8 +252,9 @@ impl Fabric {
         self.of(name, out, |table, now, pid| call(table, now, token, pid));
     }
 
-    fn root(&mut self, node: NodeId, name: &str, out: &mut String) {
-        let pid = self.on(node, out, |table, now| table.spawn_root(now, RootSpec::default()));
+    fn root(&mut self, node: NodeId, name: &str, is_job: bool, out: &mut String) {
+        let spec = RootSpec { is_job, ..RootSpec::default() };
+        let pid = self.on(node, out, |table, now| table.spawn_root(now, spec));
         self.born(pid.expect("there are numbers"), node, name, out);
     }
 
@@ -460,6 +462,9 @@ impl Fabric {
             }
             Effect::RootExited { pid, status, .. } => {
                 format!("root {} ended: {status:?}", self.name(*pid))
+            }
+            Effect::RootStopped { pid, signal } => {
+                format!("root {} stopped by {signal}", self.name(*pid))
             }
             Effect::Gone { pid } => format!("{} is gone from {node}", self.name(*pid)),
             Effect::Regrouped { pid } => format!("{} has a new group", self.name(*pid)),

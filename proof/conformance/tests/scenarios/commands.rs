@@ -21,6 +21,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("run_keeps_the_order_of_one_output", run_keeps_the_order_of_one_output),
     Scenario::new("run_waits_for_a_filter_of_its_output", run_waits_for_a_filter_of_its_output),
     Scenario::new("errors_are_led_away_from_a_terminal", errors_are_led_away_from_a_terminal),
+    Scenario::new("a_run_is_a_job_of_the_caller_s_shell", a_run_is_a_job_of_the_caller_s_shell),
     Scenario::new("run_relays_input", run_relays_input),
     Scenario::new("unknown_node_is_named", unknown_node_is_named),
     Scenario::new("dead_pids_are_errors", dead_pids_are_errors),
@@ -421,24 +422,53 @@ for node in 'n1', 'n2':
     expect(&in_caller_s_python(lab, SCRIPT)?, 0, "")
 }
 
+/// ^Z, `bg` and `fg`. The second program answers as top(1) does: it tidies the screen and stops itself.
+fn a_run_is_a_job_of_the_caller_s_shell(lab: &Lab) -> Verdict {
+    const SCRIPT: &str = r#"
+import os, pty, signal, sys, termios
+SHELL = r"""set -m; modes=$(stty -g)
+"$@"; echo stopped $?; test $modes = $(stty -g) && echo restored
+bg >/dev/null; read line; echo shell has $line; fg >/dev/null; echo ended $?"""
+PROGRAM = """
+import os, sys; from signal import *
+tidies = sys.argv[1].encode()
+pthread_sigmask(SIG_BLOCK, [SIGCONT, SIGTSTP] if tidies else [SIGCONT]), print('ready')
+if tidies: sigwait([SIGTSTP]), os.write(1, tidies), os.kill(0, SIGSTOP)
+sigwait([SIGCONT]), print('goes on')
+sys.exit(int(input()))"""
+def wait_for(text, shown=b''):
+    while not shown.endswith(text.encode()): shown += os.read(master, 1)
+signal.signal(signal.SIGTSTP, signal.SIG_DFL)
+for node, tidies in ('n1', ''), ('n2', ''), ('n1', 'tidy'), ('n2', 'tidy'):
+    shell, master = pty.fork()
+    if shell == 0:
+        os.execlp('bash', 'bash', '-c', SHELL, '-', *sys.argv[1:], 'run', '--node', node, 'python3', '-c', PROGRAM, tidies)
+    for key, text in ('', 'ready'), ('\x1a', tidies), ('', 'stopped 148\r\nrestored'), ('', 'goes on'), ('x\r', 'shell has x'), ('7\r', 'ended 7'):
+        os.write(master, key.encode()), wait_for(text)
+    assert os.wait()[1] == 0
+"#;
+    expect(&in_caller_s_python(lab, SCRIPT)?, 0, "")
+}
+
 /// bash(1), "SIGNALS": it goes on if the program has handled ^C, or if none was typed.
 fn an_interrupt_ends_the_caller_s_script(lab: &Lab) -> Verdict {
     const SCRIPT: &str = r#"
 import os, pty, signal, sys
 signal.signal(signal.SIGINT, signal.SIG_DFL)
-cases = [('-', b'\3', -signal.SIGINT), ('"exit 130"', b'\3', 30), ('-', b'\r', 30)]
+DIES = 'signal(SIGINT, SIG_DFL), print("ready", flush=True), input(), raise_signal(SIGINT)'
+HANDLES = 'pthread_sigmask(SIG_BLOCK, [SIGINT]), print("ready", flush=True), sigwait([SIGINT]), exit(130)'
+cases = [(DIES, b'\3', -signal.SIGINT), (HANDLES, b'\3', 30), (DIES, b'\r', 30)]
 for when in 'always', 'never':
-    for action, key, expected in cases:
+    for program, key, expected in cases:
         client, master = pty.fork()
         if client == 0:
-            program = f'trap {action} INT; echo ready; read line; kill -INT $$'
-            run = [*sys.argv[1:], 'run', '--pty', when, '--node', 'n2', 'bash', '-c', program]
+            run = [*sys.argv[1:], 'run', '--pty', when, '--node', 'n2', 'python3', '-c', f'from signal import *; {program}']
             os.execlp('bash', 'bash', '-c', '"$@"; exit $(($? - 100))', '-', *run)
         shown = open(master, 'rb')
         assert shown.readline() == b'ready\r\n'
         os.write(master, key)
         found = os.waitstatus_to_exitcode(os.wait()[1])
-        assert found == expected, (when, action, key, found)
+        assert found == expected, (when, program, key, found)
 "#;
     expect(&in_caller_s_python(lab, SCRIPT)?, 0, "")
 }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! waiting --Started--> running --Exited--> outputs written, status known
-//!    |                    |
+//!    |                    |-- Stopped: this process stops, too
 //!    '-- signal: exit     '-- signal: forwarded (no terminal) or exit (terminal)
 //! ```
 
@@ -30,6 +30,7 @@ use tokio::sync::mpsc;
 const OUTGOING_FRAMES_MAX: usize = 16;
 
 const SIGCONT: u8 = 18;
+const SIGSTOP: u8 = 19;
 const SIGTSTP: u8 = 20;
 /// SIGHUP, SIGINT, SIGQUIT, SIGUSR1, SIGUSR2, SIGTERM.
 const FORWARDED: [u8; 6] = [1, 2, 3, 10, 12, 15];
@@ -86,7 +87,7 @@ pub(super) async fn relay(
             () = &mut waits, if !relay.started && !has_waited => has_waited = true,
             frame = frames.next::<ServerFrame>() => {
                 let frame = frame?.ok_or(io::Error::from(io::ErrorKind::UnexpectedEof))?;
-                if let Some(status) = relay.handle_frame(frame)? {
+                if let Some(status) = relay.handle_frame(frame).await? {
                     // Off this thread: the writers' last credits pass through its tasks.
                     let finished = tokio::task::spawn_blocking(move || relay.finish());
                     // A thread that panicked has aborted the process.
@@ -134,7 +135,10 @@ impl Relay {
     }
 
     /// Acts on a frame; returns the exit status when the program has ended.
-    fn handle_frame(&mut self, frame: ServerFrame) -> Result<Option<ExitStatus>, ClientError> {
+    async fn handle_frame(
+        &mut self,
+        frame: ServerFrame,
+    ) -> Result<Option<ExitStatus>, ClientError> {
         match frame {
             ServerFrame::Warning(text) => say!("dunix: {}", printable(&text)),
             ServerFrame::Started { .. } if !self.started => self.handle_start()?,
@@ -143,6 +147,7 @@ impl Relay {
             ServerFrame::OutputEof(_) => {}
             ServerFrame::StdinCredit(bytes) => self.stdin_credit.add(bytes),
             ServerFrame::StdinClosed => self.stdin_credit.close(),
+            ServerFrame::Stopped(signal) => self.handle_stop(signal).await,
             ServerFrame::Exited(status) => return Ok(Some(status)),
             ServerFrame::Failed(error) => return Err(ClientError::Refused(error)),
             _ => return Err(unexpected()),
@@ -156,7 +161,18 @@ impl Relay {
             self.raw_mode = Some(RawMode::enter());
         }
         let (credit, failure) = (Arc::clone(&self.stdin_credit), Arc::clone(&self.stdin_failure));
-        read_stdin(credit, failure, self.outgoing.clone(), self.with_terminal)
+        read_stdin(credit, failure, self.outgoing.clone())
+    }
+
+    /// Stops with the program, and has it go on afterwards.
+    async fn handle_stop(&self, signal: u8) {
+        // Some programs answer ^Z by SIGSTOP. Who else sends that continues them himself, and does not know of this process.
+        let is_users = terminal::take_suspend_key() || signal != SIGSTOP;
+        let Some(raw_mode) = self.raw_mode.as_ref().filter(|_| is_users) else { return };
+        self.stdout.flush().await;
+        raw_mode.suspend();
+        self.send(ClientFrame::Resize(terminal::size())).await;
+        self.send(ClientFrame::Signal(SIGCONT)).await;
     }
 
     /// Acts on a signal; returns an exit status if dunix has to leave because of it.

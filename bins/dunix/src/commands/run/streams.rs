@@ -21,7 +21,7 @@ use std::{
     thread::{self, JoinHandle},
     time::Duration,
 };
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
 /// How often a background job looks whether it may read from the terminal.
 const FOREGROUND_PAUSE: Duration = Duration::from_millis(200);
@@ -83,24 +83,25 @@ pub(super) fn read_stdin(
     credit: Arc<Credit>,
     failure: Arc<OnceLock<Errno>>,
     outgoing: Outgoing,
-    raw_terminal: bool,
 ) -> io::Result<()> {
     let is_terminal = isatty(stdio::stdin());
-    let patient = !raw_terminal && is_terminal;
     thread::Builder::new().name("stdin".to_owned()).spawn(move || {
         let mut buffer = vec![0; DATA_BYTES_MAX];
-        if patient {
+        if is_terminal {
             // A read that goes on in the background fails then, and does not stop a job whose program may never read.
             let _ = dunix_linux::signal::set_mask(1 << (Signal::TTIN.as_raw() - 1));
         }
         while let Some(room) = credit.wait() {
-            while patient && !terminal::is_foreground() {
+            while is_terminal && !terminal::is_foreground() {
                 thread::sleep(FOREGROUND_PAUSE);
+            }
+            if terminal::resume() {
+                let _ = outgoing.blocking_send(ClientFrame::Resize(terminal::size()));
             }
             let room = room.min(buffer.len());
             let frame = match rustix::io::read(stdio::stdin(), &mut buffer[..room]) {
                 Err(Errno::INTR) => continue,
-                Err(Errno::IO) if patient && !terminal::is_foreground() => continue,
+                Err(Errno::IO) if is_terminal && !terminal::is_foreground() => continue,
                 Err(Errno::AGAIN) => {
                     wait_for(stdio::stdin(), PollFlags::IN);
                     continue;
@@ -140,18 +141,31 @@ pub(super) fn has_one_output(with_terminal: bool) -> bool {
     file(stdio::stdout()).is_ok_and(|output| file(stdio::stderr()) == Ok(output))
 }
 
+enum Order {
+    Write(ByteBuf),
+    /// Is told when all before it is written.
+    Mark(oneshot::Sender<()>),
+}
+
 /// Writes one output stream.
 pub(super) struct Writer {
-    queue: std_mpsc::Sender<ByteBuf>,
+    queue: std_mpsc::Sender<Order>,
     thread: JoinHandle<rustix::io::Result<()>>,
 }
 
 impl Writer {
     /// Starts the thread.
     pub(super) fn start(stream: Stream, outgoing: Outgoing) -> io::Result<Writer> {
-        let (queue, frames) = std_mpsc::channel::<ByteBuf>();
+        let (queue, orders) = std_mpsc::channel();
         let thread = thread::Builder::new().name(format!("{stream:?}")).spawn(move || {
-            for bytes in frames {
+            for order in orders {
+                let bytes = match order {
+                    Order::Write(bytes) => bytes,
+                    Order::Mark(reached) => {
+                        let _ = reached.send(());
+                        continue;
+                    }
+                };
                 // A broken connection shows at its reading side.
                 if let Err(errno) = write_all(descriptor(stream), &bytes) {
                     let _ = outgoing.blocking_send(ClientFrame::OutputClosed(stream));
@@ -168,7 +182,14 @@ impl Writer {
 
     /// Queues bytes; they are dropped if the descriptor has been closed by its reader.
     pub(super) fn write(&self, bytes: ByteBuf) {
-        let _ = self.queue.send(bytes);
+        let _ = self.queue.send(Order::Write(bytes));
+    }
+
+    /// Waits until what is queued is written, or never will be.
+    pub(super) async fn flush(&self) {
+        let (mark, reached) = oneshot::channel();
+        let _ = self.queue.send(Order::Mark(mark));
+        let _ = reached.await;
     }
 
     /// Waits until everything is written.

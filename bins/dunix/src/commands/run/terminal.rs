@@ -13,16 +13,24 @@ use rustix::{
         tcgetwinsize, tcsetattr,
     },
 };
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, Once, PoisonError};
+use std::sync::{Mutex, MutexGuard, Once, PoisonError};
 
 const SIZE_DEFAULT: TerminalSize = TerminalSize { rows: 24, cols: 80 };
 
-/// What to restore; `None` while the terminal is as it was.
-static SAVED: Mutex<Option<Termios>> = Mutex::new(None);
-/// ^C has been typed while the terminal was raw.
-static IS_INTERRUPTED: AtomicBool = AtomicBool::new(false);
+static STATE: Mutex<State> =
+    Mutex::new(State { saved: None, is_lent: false, has_interrupt: false, has_suspend: false });
 static PANIC_HOOK: Once = Once::new();
+
+struct State {
+    /// What to restore; `None` while the terminal is as it was.
+    saved: Option<Termios>,
+    /// The caller's shell has it for a while, after a suspension.
+    is_lent: bool,
+    /// ^C has been typed while it was raw.
+    has_interrupt: bool,
+    /// So has ^Z.
+    has_suspend: bool,
+}
 
 /// Whether the program gets a terminal. A background job does not: it may not touch the caller's.
 pub(super) fn is_wanted(when: When) -> bool {
@@ -36,6 +44,11 @@ pub(super) fn is_wanted(when: When) -> bool {
 /// Whether the caller's process group may read from the terminal; so it may from one that does not control it.
 pub(super) fn is_foreground() -> bool {
     tcgetpgrp(stdin()).ok().is_none_or(|group| group == getpgrp())
+}
+
+/// Whether standard input is the controlling terminal, and this process in its foreground.
+pub(super) fn is_controlled() -> bool {
+    tcgetpgrp(stdin()) == Ok(getpgrp())
 }
 
 /// A terminal like the caller's. What a background job finds there are the settings of another program.
@@ -53,58 +66,95 @@ pub(super) fn size() -> TerminalSize {
     }
 }
 
-/// The terminal is raw while this lives.
+/// The terminal is raw while this lives, but for the time in the background after a [suspension](RawMode::suspend).
 pub(super) struct RawMode(());
 
 impl RawMode {
     /// Makes the terminal raw; does nothing if standard input is no terminal.
     pub(super) fn enter() -> RawMode {
-        if let Ok(before) = tcgetattr(stdin()) {
-            PANIC_HOOK.call_once(restore_on_panic);
-            let mut raw = before.clone();
-            raw.make_raw();
-            *SAVED.lock().unwrap_or_else(PoisonError::into_inner) = Some(before);
-            // A terminal that went away meanwhile needs no raw mode.
-            let _ = tcsetattr(stdin(), OptionalActions::Drain, &raw);
-        }
+        PANIC_HOOK.call_once(restore_on_panic);
+        state().make_raw();
         RawMode(())
+    }
+
+    /// Gives the terminal back and stops the caller's job, as ^Z would have. Returns when that goes on; at once if no shell could see to that.
+    pub(super) fn suspend(&self) {
+        let mut state = state();
+        state.restore();
+        let _ = kill_current_process_group(Signal::TSTP);
+        state.is_lent = true;
+        drop(state);
+        resume();
     }
 }
 
 impl Drop for RawMode {
     fn drop(&mut self) {
-        restore();
+        state().restore();
     }
 }
 
-/// Looks for a key that would have sent SIGINT if the terminal were not raw.
+/// Makes the terminal raw again if it was lent, and this process is in its foreground. Says whether it has.
+pub(super) fn resume() -> bool {
+    let mut state = state();
+    let resumes = state.is_lent && is_foreground();
+    if resumes {
+        state.make_raw();
+    }
+    resumes
+}
+
+/// Looks for keys that would have sent signals if the terminal were not raw.
 pub(super) fn note_keys(keys: &[u8]) {
-    if let Some(before) = &*SAVED.lock().unwrap_or_else(PoisonError::into_inner)
-        && before.local_modes.contains(LocalModes::ISIG)
-        && keys.contains(&before.special_codes[SpecialCodeIndex::VINTR])
-    {
-        IS_INTERRUPTED.store(true, Ordering::Relaxed);
+    let State { saved: Some(before), has_interrupt, has_suspend, .. } = &mut *state() else {
+        return;
+    };
+    if before.local_modes.contains(LocalModes::ISIG) {
+        *has_interrupt |= keys.contains(&before.special_codes[SpecialCodeIndex::VINTR]);
+        *has_suspend |= keys.contains(&before.special_codes[SpecialCodeIndex::VSUSP]);
     }
 }
 
-/// Sends that signal now, if there was such a key: the script that has called dunix is to end with the program.
+/// Whether ^Z has been typed since that was last asked.
+pub(super) fn take_suspend_key() -> bool {
+    std::mem::take(&mut state().has_suspend)
+}
+
+/// Sends SIGINT now, if ^C was typed: the script that has called dunix is to end with the program.
 pub(super) fn pass_interrupt_on() {
-    if IS_INTERRUPTED.load(Ordering::Relaxed) && tcgetpgrp(stdin()) == Ok(getpgrp()) {
+    if state().has_interrupt && is_controlled() {
         let _ = kill_current_process_group(Signal::INT);
     }
 }
 
-fn restore() {
-    if let Some(before) = SAVED.lock().unwrap_or_else(PoisonError::into_inner).take() {
-        // Nothing is left to do if the terminal is gone.
-        let _ = tcsetattr(stdin(), OptionalActions::Drain, &before);
+impl State {
+    fn make_raw(&mut self) {
+        self.is_lent = false;
+        self.saved = tcgetattr(stdin()).ok();
+        if let Some(mut raw) = self.saved.clone() {
+            raw.make_raw();
+            // A terminal that went away meanwhile needs no raw mode.
+            let _ = tcsetattr(stdin(), OptionalActions::Drain, &raw);
+        }
     }
+
+    fn restore(&mut self) {
+        self.is_lent = false;
+        if let Some(before) = self.saved.take() {
+            // Nothing is left to do if the terminal is gone.
+            let _ = tcsetattr(stdin(), OptionalActions::Drain, &before);
+        }
+    }
+}
+
+fn state() -> MutexGuard<'static, State> {
+    STATE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn restore_on_panic() {
     let next = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
-        restore();
+        state().restore();
         next(panic);
     }));
 }

@@ -14,9 +14,9 @@ use crate::moving::pager::Incoming;
 use crate::moving::parked::hall::Hall;
 use crate::moving::parked::script::host;
 use crate::moving::{Arrival, Made};
-use crate::node::{KILLED, Node, Pending, RootEnd, lock};
+use crate::node::{KILLED, Node, Pending, lock};
 use crate::remote::{FileClaims, Late, Listeners, Rebuilt};
-use crate::run::RunHandle;
+use crate::run::{Launcher, RunHandle};
 use crate::{Boxed, Processes};
 use bytes::Bytes;
 use dunix_ids::{Company, NodeId, ObjectId, Pid};
@@ -556,7 +556,7 @@ impl Node {
     ) -> Result<RunHandle, Refusal> {
         let pid = coming.first().ok_or(Refusal::Protocol)?.record.pid;
         let records = coming.iter().map(|one| one.record.clone()).collect();
-        let (sender, end): (_, oneshot::Receiver<RootEnd>) = oneshot::channel();
+        let (launcher, handle) = Launcher::of(pid);
         self.with(|state, now| {
             if state.is_shutting_down {
                 return Err(Refusal::ShuttingDown);
@@ -569,7 +569,7 @@ impl Node {
             }
             let revived = state.table.revive(now, records, terminal);
             revived.map_err(|errno| Refusal::Host { errno, doing: "making it a process".into() })?;
-            state.roots.insert(pid, sender);
+            state.roots.insert(pid, launcher);
             for Coming { record, arrival, .. } in &mut coming {
                 if let Err(errno) = arrival.bind(state, now) {
                     let (pid, errno) = (record.pid, wire_errno(errno));
@@ -592,7 +592,7 @@ impl Node {
             drop(arrival.release());
             self.note(record.pid, "was restored here from an image".into());
         }
-        Ok(RunHandle { pid, end })
+        Ok(handle)
     }
 }
 

@@ -163,8 +163,7 @@ mod tests {
         let (node, now) = (NodeId(1), Duration::ZERO);
         let table = ProcTable::new(TableConfig { node, founder: node, needs_founder: true });
         let mut state = State::new(table, Moves::new(node));
-        let root =
-            RootSpec { credentials: ROOT, terminal: None, comm: String::new(), is_wrapper: false };
+        let root = RootSpec { credentials: ROOT, ..RootSpec::default() };
         let pid = state.table.spawn_root(now, root).unwrap();
         let mut released = state.hold_order(pid);
         drop(state.hold_order(pid));
