@@ -40,6 +40,9 @@ pub const DUMPING: SigSet =
 pub const IGNORED_BY_DEFAULT: SigSet =
     SigSet::EMPTY.with(SIGCHLD).with(SIGCONT).with(SIGURG).with(SIGWINCH);
 
+/// Those that stop by default and can be blocked.
+pub const STOPPING: SigSet = SigSet::EMPTY.with(SIGTSTP).with(SIGTTIN).with(SIGTTOU);
+
 /// Signals by which programs have timers and descriptors call them: also the real-time ones, but for the C library's two.
 pub const TIMELY: SigSet = SigSet(u64::MAX << 33).with(SIGALRM).with(SIGIO);
 

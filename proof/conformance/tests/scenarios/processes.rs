@@ -19,6 +19,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("processes_elsewhere_are_managed", processes_elsewhere_are_managed),
     Scenario::new("programs_keep_how_they_are_treated", programs_keep_how_they_are_treated),
     Scenario::new("groups_have_priorities", groups_have_priorities),
+    Scenario::new("a_stop_waits_for_an_exec", a_stop_waits_for_an_exec),
     Scenario::new("ipc_objects_name_processes", ipc_objects_name_processes),
 ];
 
@@ -275,6 +276,16 @@ for p in $(pgrep -g $g); do ps -o ni= $p; ionice -p $p; done; nice
 renice -n 9 -g $$ > /dev/null; nice; renice -n 3 -g 4194000 2>&1 | tail -c 17; ionice -P 4194000 2>&1 | tail -c 17
 kill -- -$g"#;
     same_with(lab, SCRIPT, &["--local"])
+}
+
+/// execve(2), vfork(2): else ^Z leaves a `make` waiting for its stopped child, and the shell for that.
+fn a_stop_waits_for_an_exec(lab: &Lab) -> Verdict {
+    let script = concat!(
+        "cat > h.c <<'END'\n",
+        include_str!("../../../../guest/programs/halted.c"),
+        "\nEND\ncc -w -O1 -pthread -o h h.c && timeout -s KILL 30 ./h"
+    );
+    same_with(lab, script, &["--local"])
 }
 
 /// svipc(7), mq_notify(3): who made, changed and sent, also after its end. The objects are a node's, so all stay there.

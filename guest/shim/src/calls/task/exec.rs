@@ -33,7 +33,7 @@ use dunix_guest_abi::signal::MOVE_SIGNAL;
 use dunix_shim_core::fcntl::{
     AT_EACCESS, F_DUPFD_CLOEXEC, F_GETFD, F_SETFD, FD_CLOEXEC, O_NOCTTY, O_NOFOLLOW, O_NONBLOCK,
 };
-use dunix_shim_core::signal::{SHIM_MASK, SigSet};
+use dunix_shim_core::signal::{SHIM_MASK, STOPPING, SigSet};
 use dunix_shim_core::stat::FileType;
 use dunix_shim_core::{Errno, elf, nr, proc_path};
 
@@ -384,8 +384,9 @@ fn with_ticket(
     if keeps {
         leave_open(target.fd);
     }
-    // As on Linux, what has come since the call began is the next program's. That gets its mask with the ticket.
-    let held = mask.union(thread.process().handled().within(SHIM_MASK));
+    // As on Linux, what has come since the call began is the next program's. That gets its mask with the ticket. A stop before the
+    // host's exec would keep a parent in vfork(2), where its own cannot reach it.
+    let held = mask.union(thread.process().handled().within(SHIM_MASK)).union(STOPPING);
     let result = execute_shim(veil::with(thread, held), granted, argv, wanted.envp);
     host::close(granted);
     let _ = ring(OP_EXEC_FAILED, [0; 4]);
