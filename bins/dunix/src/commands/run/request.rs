@@ -44,7 +44,7 @@ pub(super) fn build(args: &RunArgs, with_terminal: bool) -> Result<RunRequest, S
         placement: placement(&args.place),
         is_pinned: args.place.pin,
         is_wrapper: args.is_wrapper,
-        is_job: with_terminal && terminal::is_controlled(),
+        is_job: with_terminal && terminal::is_job(),
         terminal: with_terminal.then(terminal::request),
         has_one_output: streams::has_one_output(with_terminal),
     })

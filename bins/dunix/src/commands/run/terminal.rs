@@ -6,7 +6,7 @@
 use crate::{admin::modes, cli::When};
 use dunix_admin_api::{TerminalRequest, TerminalSize};
 use rustix::{
-    process::{Signal, getpgrp, kill_current_process_group},
+    process::{Signal, getpgrp, getsid, kill_current_process_group},
     stdio::{stdin, stdout},
     termios::{
         LocalModes, OptionalActions, SpecialCodeIndex, Termios, isatty, tcgetattr, tcgetpgrp,
@@ -47,8 +47,13 @@ pub(super) fn is_foreground() -> bool {
 }
 
 /// Whether standard input is the controlling terminal, and this process in its foreground.
-pub(super) fn is_controlled() -> bool {
+fn is_controlled() -> bool {
     tcgetpgrp(stdin()) == Ok(getpgrp())
+}
+
+/// Whether ^Z would stop this process: a session's first group has no shell above it.
+pub(super) fn is_job() -> bool {
+    is_controlled() && getsid(None) != Ok(getpgrp())
 }
 
 /// A terminal like the caller's. What a background job finds there are the settings of another program.
