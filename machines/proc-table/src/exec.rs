@@ -128,29 +128,12 @@ impl ProcTable {
         self.tombstones.insert(self.now, pid, tombstone);
         self.tell_watchers(watchers, Answer::Node(to));
         if way == Way::Exec {
-            for held in held {
-                self.send_after(pid, to, held);
-            }
-        } else {
-            self.hand_over(pid, to, held);
-        }
-    }
-
-    /// Sends what was held after the process.
-    fn send_after(&mut self, pid: Pid, to: NodeId, held: Held) {
-        let message = match held {
-            Held::Body(body) => ProcMessage::ToProcess { pid, hops: 1, body },
-            Held::Group { pgid, serial, request } => {
-                self.tombstones.note_serial(pid, serial);
-                ProcMessage::SignalMembers { pgid, serial, request, hops: 1 }
-            }
             // Its only thread has waited for the exec, and no stop ends that wait: this is late news of one that is over.
-            Held::Stopped(_) | Held::Continued | Held::Struck(_) => return,
-        };
-        if self.is_live(to) {
-            self.send(to, message);
-        } else {
-            self.park_for_dead(to, pid, message);
+            held.retain(|held| matches!(held, Held::Body(_) | Held::Group { .. }));
+        }
+        // After an exec nobody waits for that.
+        if way != Way::Exec || !held.is_empty() {
+            self.hand_over(pid, to, held);
         }
     }
 

@@ -199,6 +199,9 @@ impl ProcTable {
         if request.signal == 0 || process.is_zombie() {
             return Ok(());
         }
+        if is_job_control(request.signal) {
+            process.last_control = Some(request.signal);
+        }
         let is_in_between = process.is_in_between() && !process.has_at_once(pid, &request.sender);
         if is_in_between || process.waits_for_its_stop(request.signal) {
             return self.hold_signal(pid, whom, request, operation);
@@ -377,9 +380,18 @@ impl Process {
             _ => false,
         };
         // Stops and continues take each other back.
-        let merges = signal < SIGRTMIN && !(SIGCONT..=SIGTTOU).contains(&signal);
+        let merges = signal < SIGRTMIN && !is_job_control(signal);
         merges && self.held.len() >= limits::HELD_MAX / 2 && self.held.iter().any(is_same)
     }
+}
+
+fn is_job_control(signal: u8) -> bool {
+    (SIGCONT..=SIGTTOU).contains(&signal)
+}
+
+/// POSIX XSH 2.4.1: SIGCONT discards the stops that wait, and each of these a SIGCONT.
+pub(crate) fn discards(later: u8, waiting: u8) -> bool {
+    is_job_control(later) && is_job_control(waiting) && (later == SIGCONT) != (waiting == SIGCONT)
 }
 
 fn is_signal(held: &Held) -> bool {

@@ -13,7 +13,9 @@
 //! whichever way it takes. SIGKILL alone does not wait.
 
 use crate::{
-    Effect, ProcTable, SIGSTOP, limits,
+    Effect, ProcTable, SIGSTOP,
+    kill::discards,
+    limits,
     process::{Held, Way},
     revive::check_family,
 };
@@ -211,7 +213,7 @@ impl ProcTable {
         self.tell_threads(pid);
     }
 
-    /// Sends what was held after a process that has moved, in order.
+    /// Sends what was held after a process that has left, in order.
     pub(crate) fn hand_over(&mut self, pid: Pid, to: NodeId, held: Vec<Held>) {
         let mut held: Vec<HeldForMove> = held.into_iter().filter_map(for_move).collect();
         for held in &held {
@@ -256,10 +258,13 @@ impl ProcTable {
         }
     }
 
-    /// What was handed over comes to nobody who waits for it: the process has ended or the source was
-    /// dead for a while.
-    pub(crate) fn hand_on(&mut self, pid: Pid, held: Vec<HeldForMove>) {
+    /// What was handed over comes to nobody who waits for it: the process has come by an exec, has ended, or the source was
+    /// dead for a while. Later signals may have overtaken it.
+    pub(crate) fn hand_on(&mut self, pid: Pid, mut held: Vec<HeldForMove>) {
         let me = self.config.node;
+        if let Some(later) = self.processes.get(&pid).and_then(|process| process.last_control) {
+            held.retain(|held| !signal_of(held).is_some_and(|signal| discards(later, signal)));
+        }
         for held in held {
             match held {
                 HeldForMove::Body(body) => self.send_process(pid, None, body),
@@ -288,6 +293,17 @@ impl ProcTable {
         for pid in awaiting {
             self.await_nothing(pid);
         }
+    }
+}
+
+/// The signal that was held, unless its sender still waits for an answer.
+fn signal_of(held: &HeldForMove) -> Option<u8> {
+    match held {
+        HeldForMove::Body(ProcessBody::Signal { request, asker, .. }) => {
+            asker.reply().is_none().then_some(request.signal)
+        }
+        HeldForMove::Group { request, .. } => Some(request.signal),
+        HeldForMove::Body(_) => None,
     }
 }
 

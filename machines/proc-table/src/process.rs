@@ -129,6 +129,8 @@ pub(crate) struct Process {
     /// The node that handed it over.
     pub(crate) came_from: Option<NodeId>,
     pub(crate) held: Vec<Held>,
+    /// The last signal of job control that has come for it at this node.
+    pub(crate) last_control: Option<u8>,
     pub(crate) stops: Stops,
     pub(crate) roused: Option<Roused>,
     /// The signal by which the host has stopped it, while it is [asked](crate::orphan_stop) whether that counts.
@@ -195,6 +197,7 @@ impl Process {
             way: Way::Exec,
             leaves_as: 0,
             awaits: None,
+            last_control: None,
             handed_over: 0,
             host: None,
             threads: BTreeSet::new(),

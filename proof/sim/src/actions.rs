@@ -123,6 +123,7 @@ fn kill(world: &mut World, node: NodeId, pid: Pid) {
     let alive = world.truths.alive();
     let Some(target) = world.rng.pick(&alive) else { return };
     let (value, signal) = (world.rng.number(), any_signal(world));
+    world.truths.sent.insert(value, signal);
     let token = token(world, node, Pending::Kill { value, target: Some((target, None)) });
     let info = SignalInfo::Queued { code: -1, value };
     world.with(node, |table, now| {
@@ -137,6 +138,7 @@ fn kill_group(world: &mut World, node: NodeId, pid: Pid) {
     let value = world.rng.number();
     let signals = [SIGUSR1, SIGUSR1, SIGSTOP, SIGCONT];
     let signal = world.rng.pick(&signals).expect("there are signals");
+    world.truths.sent.insert(value, signal);
     let members = world.truths.members(pgid);
     let sent_at = world.now;
     let token = token(world, node, Pending::Kill { value, target: None });

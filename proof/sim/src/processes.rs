@@ -97,6 +97,11 @@ impl World {
                 self.truths.received(pid, value);
             }
         }
+        if let (Some(discarded), SIGSTOP | SIGCONT) =
+            (&mut self.truths.process(pid).discarded, signal)
+        {
+            discarded.insert(if signal == SIGSTOP { SIGCONT } else { SIGSTOP });
+        }
         match signal {
             SIGKILL | SIGTERM => {
                 let status = ExitStatus::Killed { signal, dumped: false };
@@ -147,6 +152,7 @@ impl World {
     pub(crate) fn depart(&mut self, pid: Pid, to: NodeId) {
         let node = self.truths.processes[&pid].node;
         if let Ok(record) = self.with(node, |table, now| table.depart(now, pid, to)) {
+            self.truths.process(pid).discarded.get_or_insert_default();
             self.truths.process(pid).leaving = Some(to);
             self.truths.sets_out(pid, node, to);
             self.post(node, to, Payload::Exec(Box::new(record)));

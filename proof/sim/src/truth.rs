@@ -42,6 +42,9 @@ pub(crate) struct Truth {
     pub(crate) leaving: Option<NodeId>,
     /// Signals it had, by the value that names each, with how many it had before.
     pub(crate) received: BTreeMap<u64, usize>,
+    /// Those that may have been discarded, having been held for its exec: SIGSTOP if it has had a SIGCONT since an exec elsewhere, and the reverse.
+    /// `None` before such an exec.
+    pub(crate) discarded: Option<BTreeSet<u8>>,
     pub(crate) in_group_since: Duration,
     /// It was lost before its parent had to have heard of that group.
     is_group_untold: bool,
@@ -126,6 +129,7 @@ impl Truth {
             is_roused: false,
             leaving: None,
             received: BTreeMap::new(),
+            discarded: None,
             in_group_since: now,
             is_group_untold: false,
             at_node_since: now,
@@ -176,6 +180,8 @@ pub(crate) struct Truths {
     pub(crate) group_signals: Vec<GroupSignal>,
     /// Signals to one process that were answered with success.
     pub(crate) delivered: Vec<(u64, (Pid, Option<Pid>))>,
+    /// The signal of each value.
+    pub(crate) sent: BTreeMap<u64, u8>,
     pub(crate) jobs: Jobs,
     pub(crate) roots_reported: u64,
     pub(crate) answers: u64,
@@ -513,12 +519,19 @@ impl Truths {
             .collect()
     }
 
+    /// Whether a process has had a signal, or one that discards it (POSIX XSH 2.4.1).
+    fn has_had(&self, pid: Pid, value: u64) -> bool {
+        let Truth { received, discarded, .. } = &self.processes[&pid];
+        let both = discarded.as_ref().zip(self.sent.get(&value));
+        received.contains_key(&value) || both.is_some_and(|(all, signal)| all.contains(signal))
+    }
+
     /// Every signal that was answered with success has arrived, unless its target has ended.
     pub(crate) fn check_signals(&self) {
         // One on its way through a dead node, or held there for a process that left, is lost with it.
         let has_deaths = !self.cut_off.is_empty();
         for &(value, target @ (pid, _)) in self.delivered.iter().filter(|_| !has_deaths) {
-            let has = self.processes[&pid].received.contains_key(&value) || self.has_ended(target);
+            let has = self.has_had(pid, value) || self.has_ended(target);
             assert!(has, "{pid} never had signal {value}, which was answered with success");
         }
         for signal in &self.group_signals {
@@ -532,7 +545,7 @@ impl Truths {
                 let stayed = truth.life == Life::Alive
                     && truth.pgid == signal.pgid
                     && was_known(truth.in_group_since);
-                let has = truth.received.contains_key(&signal.value);
+                let has = self.has_had(*pid, signal.value);
                 let is_missed = !has && stayed && counts(truth);
                 assert!(!is_missed, "{pid} never had its group's signal {}", signal.value);
             }

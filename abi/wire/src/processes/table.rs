@@ -279,7 +279,7 @@ pub enum ProcMessage {
         tids: Vec<Pid>,
     },
     /// To the node that a process has moved to: what its old node holds for it, in its order. Until
-    /// the last of these the new node gives it nothing else.
+    /// the last of these the new node gives it nothing else. After an exec it does not wait, and there is none if nothing was held.
     HandedOver {
         pid: Pid,
         held: Vec<HeldForMove>,
