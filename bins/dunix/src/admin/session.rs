@@ -345,7 +345,7 @@ pub(super) fn non_blocking(fd: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
     AsyncFd::new(fd)
 }
 
-/// Reads the program's output until its end, or, once the program has ended, until nothing can be left of it.
+/// Reads the program's output until its end, or, once that is waited for no longer, until nothing can be left of it.
 async fn pump_output(
     source: AsyncFd<OwnedFd>,
     stream: Stream,
@@ -361,7 +361,8 @@ async fn pump_output(
         first.forget();
         let more = credit.available_permits().min(DATA_BYTES_MAX - 1);
         let more = credit.forget_permits(more);
-        if bytes_left.is_none() && fate.ended.borrow().is_some() {
+        if bytes_left.is_none() && fate.ended.borrow().is_some_and(|until| until <= Instant::now())
+        {
             let counted = rustix::io::ioctl_fionread(source.get_ref()).unwrap_or(0);
             bytes_left = Some(counted + UNCOUNTED_BYTES_MAX);
         }

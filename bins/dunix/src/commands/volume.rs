@@ -68,8 +68,8 @@ fn create(mut fabric: Fabric, args: &VolumeCreateArgs) -> Result<(), Failure> {
     if !args.cow {
         let volumes = runtime()?.block_on(client::volumes(&fabric, VolumeRequest::List))?;
         check_apart(&volumes, node, &name, &path)?;
-    } else if path.metadata().is_ok_and(|it| it.is_dir() && it.mode() & 0o005 != 0o005) {
-        return Err(failed(&path, "not all users may read it, so --cow would show nothing"));
+    } else if path.metadata().is_ok_and(|it| it.is_dir() && it.mode() & 0o001 == 0) {
+        return Err(failed(&path, "not all users may enter it, so --cow would show nothing"));
     }
     let (source, sharing) = match (args.cow, args.shared) {
         (true, _) => (VolumeSource::View(shown), Sharing::View),

@@ -34,6 +34,7 @@ use std::{process::ExitCode, time::Duration};
 /// How long a program may take to start before anything is said.
 const STARTS_WITHIN: Duration = Duration::from_secs(1);
 
+/// What a user may do about a directory that the tree hides.
 const HOW_TO_SHOW: &str = "the fabric does not see into it; a volume lets it: dunix help volume";
 
 /// Runs the program; the exit status is as a shell's.
