@@ -39,6 +39,8 @@ pub enum ErrorKind {
     Unsupported,
     /// Something broke inside the fabric.
     Internal,
+    /// The node takes no part in its fabric yet, and says why: exit status 125.
+    Starting,
 }
 
 impl AdminError {

@@ -20,8 +20,9 @@ use dunix_wire::{
     joining::{JoinAnswer, JoinQuestion, JoinRefusal, NodePlace},
 };
 use std::{
+    collections::BTreeSet,
     io,
-    net::{IpAddr, Ipv6Addr},
+    net::{IpAddr, Ipv6Addr, SocketAddr},
     sync::Arc,
     time::Duration,
 };
@@ -74,19 +75,24 @@ pub(crate) async fn admission(
     if !config.admits {
         return Ok(Admission::unasked(&config, 0));
     }
-    let (fabric, founder) = (config.fabric.clone(), config.founder);
+    let (founder, obstacle) = (config.founder, config.obstacle.clone());
     let lookout = Lookout::new(&config, &way, beacons, instance);
-    let mut search = Search { config, founder, way, lookout, instance, obstacle_since: None };
-    if search.config.node == founder {
-        return match search.come_back(port).await {
-            Some(admission) => Ok(admission),
-            None => search.found().await,
-        };
-    }
-    timeout(FABRIC_WITHIN, search.run()).await.unwrap_or_else(|_| {
-        let what = format!("no node of fabric {fabric} that can admit this one is there");
-        Err(MeshError::NotAdmitted(what))
-    })
+    let (obstacle_since, logged) = (None, BTreeSet::new());
+    let mut search = Search { config, founder, way, lookout, instance, obstacle_since, logged };
+    let admission = if search.config.node == founder {
+        match search.come_back(port).await {
+            Some(admission) => admission,
+            None => search.found().await?,
+        }
+    } else {
+        timeout(FABRIC_WITHIN, search.run()).await.unwrap_or_else(|_| {
+            let last = obstacle.borrow().clone().unwrap_or_default();
+            let minutes = FABRIC_WITHIN.as_secs() / 60;
+            Err(MeshError::NotAdmitted(format!("not admitted within {minutes} minutes: {last}")))
+        })?
+    };
+    obstacle.send_replace(None);
+    Ok(admission)
 }
 
 /// Why a member does not admit this node.
@@ -106,14 +112,15 @@ struct Search {
     lookout: Lookout,
     instance: u64,
     obstacle_since: Option<Instant>,
+    /// The obstacles that are in the log.
+    logged: BTreeSet<String>,
 }
 
 impl Search {
     /// Begins a life of the fabric, unless there is a founder already.
     async fn found(&mut self) -> Result<Admission, MeshError> {
         while let Some(address) = self.lookout.find_founder(self.founder).await {
-            let other = Endpoint { address, port: 0 };
-            self.consider(other, Obstacle::Lasting(self.in_use(Some(address))))?;
+            self.consider(Obstacle::Lasting(self.in_use(Some(address))))?;
             sleep(ASK_EVERY).await;
         }
         Ok(Admission::unasked(&self.config, self.instance))
@@ -147,7 +154,14 @@ impl Search {
                     }
                     // Somebody else is there by now, or nobody.
                     Ok((_, Ok(_))) | Err(_) => {}
-                    Ok((other, Err(error))) => may_appear |= is_unreachable(other, &error),
+                    Ok((other, Err(error))) if is_unreachable(&error) => {
+                        may_appear = true;
+                        let (node, place) = (other.node, shown_endpoint(endpoint_of(other)));
+                        self.tell(format!("{node} may wait for this node at {place}: {error}"));
+                    }
+                    Ok((other, Err(error))) => {
+                        tracing::info!(other = %other.node, "not there: {error}");
+                    }
                 }
             }
             if !may_appear || again.max(Instant::now()) >= give_up {
@@ -159,11 +173,15 @@ impl Search {
 
     async fn run(&mut self) -> Result<Admission, MeshError> {
         loop {
-            let endpoint = self.lookout.find_member().await;
+            let Some(endpoint) = self.lookout.find_member().await else {
+                let fabric = &self.config.fabric;
+                self.tell(format!("no node of fabric {fabric} is heard on this link"));
+                continue;
+            };
             let again = Instant::now() + ASK_EVERY;
             match self.ask(endpoint).await {
                 Ok(admission) => return Ok(admission),
-                Err(obstacle) => self.consider(endpoint, obstacle)?,
+                Err(obstacle) => self.consider(obstacle)?,
             }
             sleep_until(again).await;
         }
@@ -192,12 +210,13 @@ impl Search {
                 JoinAnswer::Admitted { .. } | JoinAnswer::Linked(_) => break,
             }
         }
-        Err(Obstacle::Passing("it answers something else".to_owned()))
+        Err(Obstacle::Passing(format!("{} answers something else", shown_endpoint(asked))))
     }
 
     fn obstacle_of(&self, asked: Endpoint, error: &ConnectError) -> Obstacle {
         if !is_about_keys(error) {
-            return Obstacle::Passing(error.to_string());
+            let place = shown_endpoint(asked);
+            return Obstacle::Passing(format!("no node answers at {place}: {error}"));
         }
         let (fabric, address) = (&self.config.fabric, shown(asked.address));
         Obstacle::Lasting(format!(
@@ -231,7 +250,7 @@ impl Search {
                 self.add()
             )),
             JoinRefusal::NoFounder | JoinRefusal::Stale => {
-                Obstacle::Passing(format!("{} is not there", self.founder))
+                Obstacle::Passing(format!("{}, which admits nodes, is away", self.founder))
             }
         }
     }
@@ -251,7 +270,7 @@ impl Search {
     }
 
     /// Goes on if that may help.
-    fn consider(&mut self, asked: Endpoint, obstacle: Obstacle) -> Result<(), MeshError> {
+    fn consider(&mut self, obstacle: Obstacle) -> Result<(), MeshError> {
         let (what, may_go_on) = match obstacle {
             Obstacle::Final(what) => (what, false),
             Obstacle::Passing(what) => (what, true),
@@ -263,14 +282,21 @@ impl Search {
         if !may_go_on {
             return Err(MeshError::NotAdmitted(what));
         }
-        tracing::info!(address = %shown(asked.address), "not admitted yet: {what}");
+        self.tell(what);
         Ok(())
+    }
+
+    /// Says what is in the way; in the log only once, though it is met again every second.
+    fn tell(&mut self, what: String) {
+        if self.logged.insert(what.clone()) {
+            tracing::info!("not admitted yet: {what}");
+        }
+        self.config.obstacle.send_replace(Some(what));
     }
 }
 
 /// Whether a machine may be there that cannot be reached yet: none answers, not even that there is no node.
-fn is_unreachable(other: NodePlace, error: &ConnectError) -> bool {
-    tracing::info!(other = %other.node, "not there: {error}");
+fn is_unreachable(error: &ConnectError) -> bool {
     !matches!(error, ConnectError::Socket(error) if error.kind() == io::ErrorKind::ConnectionRefused)
 }
 
@@ -286,7 +312,12 @@ pub(crate) fn endpoint_of(NodePlace { address, port, .. }: NodePlace) -> Endpoin
     Endpoint { address, port }
 }
 
+/// An address and a port as people write them.
+pub(crate) fn shown_endpoint(Endpoint { address, port }: Endpoint) -> String {
+    SocketAddr::new(IpAddr::from(address).to_canonical(), port).to_string()
+}
+
 /// An address as people write it.
-pub(crate) fn shown(address: Ipv6Addr) -> String {
+fn shown(address: Ipv6Addr) -> String {
     IpAddr::from(address).to_canonical().to_string()
 }

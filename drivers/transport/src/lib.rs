@@ -64,6 +64,7 @@ use std::{
     net::{Ipv6Addr, SocketAddr, TcpListener, TcpStream},
     sync::Arc,
 };
+use tokio::sync::watch;
 
 /// How long to wait for an answer whose absence a program would see. A call ends sooner when its peer dies, so this only bounds what a living
 /// one fails to answer: slowness is no death.
@@ -90,6 +91,8 @@ pub struct MeshConfig {
     pub ca_pem: String,
     pub cert_pem: String,
     pub key_pem: String,
+    /// Is told what [`Mesh::start`] waits for, in words for people; `None` when that is over.
+    pub obstacle: watch::Sender<Option<String>>,
 }
 
 /// How a node reaches the others.

@@ -55,24 +55,20 @@ impl Lookout {
         Lookout { fabric, own, instance, way, beacons, peers, turn: 0 }
     }
 
-    /// Waits for somebody to ask.
-    pub(crate) async fn find_member(&mut self) -> Endpoint {
+    /// Finds somebody to ask; `None` if nobody is heard within [`ASK_EVERY`].
+    pub(crate) async fn find_member(&mut self) -> Option<Endpoint> {
         let Some(beacons) = self.beacons.clone() else {
             let peer = self.peers.get(self.turn % self.peers.len().max(1)).copied();
             self.turn = self.turn.wrapping_add(1);
             // Without any this waits until its caller gives up.
             return match peer {
-                Some(peer) => peer,
+                Some(peer) => Some(peer),
                 None => std::future::pending().await,
             };
         };
-        loop {
-            self.call(&beacons).await;
-            let heard = self.hear(&beacons, |_| true);
-            if let Ok((beacon, address)) = timeout(ASK_EVERY, heard).await {
-                return Endpoint { address, port: beacon.port };
-            }
-        }
+        self.call(&beacons).await;
+        let (beacon, address) = timeout(ASK_EVERY, self.hear(&beacons, |_| true)).await.ok()?;
+        Some(Endpoint { address, port: beacon.port })
     }
 
     /// Looks whether a founder is there, which this node is to be; returns its address.

@@ -6,7 +6,7 @@
 use crate::{
     connect::Greeter,
     discovery::{Heard, RETRY_INTERVAL},
-    join::endpoint_of,
+    join::{endpoint_of, shown_endpoint},
     members::News,
     mesh::Core,
 };
@@ -40,6 +40,7 @@ pub(crate) async fn meet(
             let host = Some(host).filter(|_| !is_known);
             others.filter(|place| !links.contains_key(&place.node)).chain(host).collect()
         };
+        core.config.obstacle.send_replace(lack_of(&missing));
         if missing.is_empty() {
             core.unmet.send_replace(None);
             return;
@@ -65,6 +66,13 @@ pub(crate) async fn meet(
         let _ = timeout(ROUND_MAX, answers).await;
         sleep(RETRY_INTERVAL).await;
     }
+}
+
+/// Tells people of the first of those who are missing.
+pub(crate) fn lack_of(missing: &[NodePlace]) -> Option<String> {
+    let first = *missing.first()?;
+    let (node, place) = (first.node, shown_endpoint(endpoint_of(first)));
+    Some(format!("no link with {node} at {place}: nodes must reach each other in both directions"))
 }
 
 /// Has the other link with this node, if it is there. Returns whether it knows nothing of this node, or of its fabric, any more.

@@ -334,14 +334,8 @@ async fn all_met(core: &Core) -> Result<(), MeshError> {
     if met.is_ok() {
         return Ok(());
     }
-    let missing = core.unmet.borrow().iter().flatten().next().copied();
-    Err(MeshError::Unmet(missing.map_or_else(String::new, |place| {
-        let (node, address, port) = (place.node, join::shown(place.address), place.port);
-        format!(
-            "no link with {node}, which is at {address}, port {port}: nodes must reach each other in \
-             both directions"
-        )
-    })))
+    let missing = core.unmet.borrow();
+    Err(MeshError::Unmet(missing.as_deref().and_then(meet::lack_of).unwrap_or_default()))
 }
 
 /// A call whose answer is awaited.

@@ -11,10 +11,10 @@ pub enum LabError {
     #[error("{0}")]
     Config(String),
     /// The host lacks something.
-    #[error("this host cannot run a lab:{}", list(.0))]
+    #[error("this machine cannot run nodes:{}", list(.0))]
     Host(Vec<Finding>),
-    /// A lab of this name runs already.
-    #[error("a lab named {name} runs already (process {owner})")]
+    /// A lab of this name runs already, or a node of such a fabric.
+    #[error("fabric {name} runs on this machine already (process {owner})")]
     NameTaken { name: String, owner: u32 },
     /// A file of the lab's state could not be made or read.
     #[error("{}: {source}", path.display())]

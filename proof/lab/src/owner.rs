@@ -223,11 +223,13 @@ fn widen_read_ahead(keeper: Pid) -> io::Result<()> {
     })
 }
 
-/// The end of a node's log.
+/// The last lines of a node's log.
 pub(crate) fn tail(log: &PathBuf) -> String {
     let bytes = fs::read(log).unwrap_or_default();
     let from = bytes.len().saturating_sub(LOG_TAIL_BYTES);
-    String::from_utf8_lossy(&bytes[from..]).trim_end().to_owned()
+    let text = String::from_utf8_lossy(&bytes[from..]);
+    let whole = text.trim_end().split_once('\n').filter(|_| from > 0).map(|(_, whole)| whole);
+    whole.unwrap_or(text.trim_end()).to_owned()
 }
 
 impl Shared {

@@ -134,6 +134,6 @@ fn a_name_is_taken_once() {
         .unwrap();
     assert!(!second.status.success());
     let said = String::from_utf8(second.stderr).unwrap();
-    assert!(said.contains("runs already"), "{said}");
+    assert!(said.contains("runs on this machine already"), "{said}");
     assert_eq!(rig.heard(1), ["1"], "the first lab goes on");
 }

@@ -5,6 +5,8 @@
 //! Who may connect is decided by the socket's permissions (0600). Programs of the fabric have a socket of their own, by which they may do
 //! less. A client can neither make the
 //! server hold more than named limits allow nor delay another client.
+//!
+//! Clients of a node that starts wait in the socket's backlog, unless something keeps it from its fabric: then they are told what.
 
 use super::{
     AdminBackend, descriptor,
@@ -18,6 +20,7 @@ use dunix_admin_api::{
 };
 use rustix::net::{SocketFlags, accept_with};
 use std::{
+    convert::Infallible,
     io,
     os::{fd::OwnedFd, unix::net::UnixListener},
     sync::Arc,
@@ -29,8 +32,8 @@ use tokio::{
         UnixStream,
         unix::{OwnedReadHalf, OwnedWriteHalf},
     },
-    sync::{Semaphore, mpsc},
-    time::timeout,
+    sync::{Semaphore, mpsc, watch},
+    time::{Instant, sleep_until, timeout},
 };
 
 /// Most connections at a time; a further client waits in the socket's backlog. One beyond the share of a user of the fabric is refused.
@@ -39,6 +42,38 @@ pub const CONNECTIONS_MAX: usize = 1024;
 const OPEN_SECONDS_MAX: Duration = Duration::from_secs(10);
 /// Pause after accept(2) failed (out of descriptors), so that the failure does not spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// How long an obstacle lasts before it is told: every start has some for a moment.
+const OBSTACLE_TOLD_AFTER: Duration = Duration::from_secs(3);
+
+/// Refuses clients for as long as `obstacle` says why the node of this `name` does not start, until the future is dropped.
+///
+/// # Errors
+/// The socket cannot be watched.
+pub async fn refuse_while_starting(
+    listener: UnixListener,
+    name: &str,
+    mut obstacle: watch::Receiver<Option<String>>,
+) -> io::Result<Infallible> {
+    let listener = session::non_blocking(listener.into())?;
+    let mut since = None;
+    loop {
+        let what = obstacle.borrow_and_update().clone();
+        since = what.as_ref().map(|_| since.unwrap_or_else(Instant::now));
+        let client = async {
+            sleep_until(since? + OBSTACLE_TOLD_AFTER).await;
+            Some((next_client(&listener).await, what?))
+        };
+        tokio::select! {
+            Ok(()) = obstacle.changed() => {}
+            Some((client, what)) = client => {
+                let mut output = client?.into_split().1;
+                let refusal = AdminError::new(ErrorKind::Starting, format!("{name} waits: {what}"));
+                tokio::spawn(async move { finish(Err(refusal), &mut output).await });
+            }
+            else => std::future::pending().await,
+        }
+    }
+}
 
 /// Serves until the future is dropped. Dropping it ends every connection.
 pub async fn serve<B: AdminBackend>(listener: UnixListener, backend: Arc<B>) {

@@ -43,6 +43,7 @@ use crate::{
     },
     cli::{Cli, Command},
 };
+use dunix_admin_api::{AdminError, ErrorKind};
 use std::{ffi::OsStr, future::Future, process::ExitCode};
 
 /// The request failed.
@@ -145,8 +146,9 @@ impl Failure {
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Failure {
         match error {
+            ClientError::Refused(AdminError { kind: ErrorKind::Starting, message })
+            | ClientError::Connection(message) => Failure { message, status: EXIT_DUNIX },
             ClientError::Refused(error) => Failure::failed(error.message),
-            ClientError::Connection(message) => Failure { message, status: EXIT_DUNIX },
         }
     }
 }

@@ -1,14 +1,20 @@
 //! `dunix node`: this machine as a node of a fabric; inside of it, the node's keeper and daemon.
 
-use super::lab::{report_end, run_until_ended};
-use super::{EXIT_DUNIX, init};
+use super::lab::{Readiness, host, readiness, report_end, signal_status, supervise};
+use super::{EXIT_DUNIX, Failure, init, runtime};
 use crate::{
+    admin::{client, discovery::Fabric},
     cli::{NodeArgs, NodePlaceArgs},
     keeper, node,
 };
-use dunix_lab::{Grant, LINK_NETWORK, LabConfig, LabError, Member, NodeConfig, files_directory};
-use std::io::Write;
+use dunix_lab::{
+    Grant, LINK_NETWORK, Lab, LabConfig, LabEnd, LabError, Member, NodeConfig, NodeHandle,
+    files_directory,
+};
+use dunix_linux::signal::{take_signal, termination_signals};
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::os::fd::AsFd;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -83,9 +89,7 @@ pub(super) fn be_node(file: &Path, args: &NodePlaceArgs) -> Result<u8, LabError>
         match ended? {
             // Not if somebody ended it just then: the other nodes end, too, and their ends cut it off.
             (EXIT_DUNIX, Some(end)) if end.status == Some(node::EXIT_CUT_OFF.into()) => {
-                // Its terminal may be gone.
-                let _ = writeln!(
-                    std::io::stderr(),
+                say!(
                     "{name} was cut off from fabric {fabric}: what ran here is dead; it comes back ..."
                 );
             }
@@ -95,13 +99,64 @@ pub(super) fn be_node(file: &Path, args: &NodePlaceArgs) -> Result<u8, LabError>
             {
                 early_crashes = if started.elapsed() < UP_AT_LEAST { early_crashes + 1 } else { 0 };
                 report_end("node", &end);
-                let _ =
-                    writeln!(std::io::stderr(), "what ran on {name} is dead; it comes back ...");
+                say!("what ran on {name} is dead; it comes back ...");
             }
             (status, end) => {
                 end.inspect(|end| report_end("node", end));
                 return Ok(status);
             }
+        }
+    }
+}
+
+/// Starts the node, says what it waits for and then that it is `up`, and waits for a signal or the end. Returns the exit status, and why it
+/// ended if it did by itself.
+fn run_until_ended(config: &LabConfig, up: &str) -> Result<(u8, Option<LabEnd>), LabError> {
+    let signals = termination_signals().map_err(|error| host("block signals", error.into()))?;
+    let (mut caught, mut said) = (None, BTreeSet::new());
+    let started = Lab::start(config, &mut |node| {
+        caught = take_signal(signals.as_fd()).unwrap_or(None);
+        if caught.is_some() {
+            return Err(LabError::Abandoned);
+        }
+        let readiness = readiness(node)?;
+        if let Readiness::Waits(why) = &readiness
+            && said.insert(why.clone())
+        {
+            say!("{why}");
+        }
+        Ok(matches!(readiness, Readiness::Ready))
+    });
+    let lab = match (started, caught) {
+        (Err(LabError::Abandoned), Some(signal)) => {
+            return Ok((signal_status(signal).shell_code(), None));
+        }
+        (started, _) => started?,
+    };
+    say!("{up}");
+    let status = supervise(&lab, &signals, None)?;
+    if lab.ended().is_none() {
+        lab.nodes().iter().for_each(rest);
+    }
+    Ok((status.shell_code(), lab.shutdown()))
+}
+
+/// Lets a node that is about to be ended have others wait for it, if they need it.
+fn rest(node: &NodeHandle) {
+    let fabric = Fabric { name: String::new(), sockets: vec![node.socket.clone()] };
+    let Ok(runtime) = runtime() else { return };
+    match runtime.block_on(client::rest(&fabric)) {
+        Ok(others) if others.is_empty() => {}
+        Ok(others) => {
+            let names: Vec<&str> = others.iter().map(|node| node.name.as_str()).collect();
+            say!(
+                "what runs on {} needs this node's files, and waits for half an hour until it is back",
+                names.join(", ")
+            );
+        }
+        Err(error) => {
+            let Failure { message, .. } = error.into();
+            say!("dunix: the other nodes do not wait for this one: {message}");
         }
     }
 }

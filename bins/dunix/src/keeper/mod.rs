@@ -42,6 +42,8 @@ pub fn run() -> ExitCode {
         Ok(Ending::DaemonDied(Change::Exited(status))) if status == i32::from(EXIT_CUT_OFF) => {
             ExitCode::from(EXIT_CUT_OFF)
         }
+        // It has said why.
+        Ok(Ending::DaemonDied(Change::Exited(1))) => ExitCode::FAILURE,
         Ok(Ending::DaemonDied(Change::Killed { signal, .. })) => {
             eprintln!("dunix: signal {signal} killed the daemon: the node ends");
             ExitCode::from(EXIT_CRASHED)

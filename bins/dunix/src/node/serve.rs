@@ -166,7 +166,7 @@ async fn serve_node(start: Start) -> Result<End> {
         .then(|| Arc::new(Directory::new(tree::UPPER)) as Arc<dyn Store>);
     let known = store.clone().and_then(rest::take);
     let rested = known.as_ref().map(|known| known.mesh.clone());
-    let mesh = match join_mesh(&config, machine.clone(), rested).await {
+    let mesh = match join_mesh(&config, machine.clone(), rested, &admin).await {
         // Without a word, so that those who are left wait for a founder's next life.
         Err(error) if matches!(error.downcast_ref::<MeshError>(), Some(MeshError::Unmet(_))) => {
             tracing::error!("{error}");
@@ -327,10 +327,12 @@ async fn serve_node(start: Start) -> Result<End> {
     Ok(end)
 }
 
+/// Clients of `admin` hear meanwhile what is in the way.
 async fn join_mesh(
     config: &NodeConfig,
     machine: Arc<Machine>,
     rested: Option<Rested>,
+    admin: &UnixListener,
 ) -> Result<Mesh> {
     let network = match config.port {
         None => Network::Link(config.interface.clone()),
@@ -344,6 +346,7 @@ async fn join_mesh(
         },
     };
     let trusted = config.trusted.iter().map(|network| network.parse()).collect::<Result<_, _>>()?;
+    let (obstacle, told) = tokio::sync::watch::channel(None);
     let mesh = Mesh::start(MeshConfig {
         fabric: config.fabric.clone(),
         node: config.node,
@@ -356,8 +359,14 @@ async fn join_mesh(
         ca_pem: config.ca_pem.clone(),
         cert_pem: config.cert_pem.clone(),
         key_pem: config.key_pem.clone(),
+        obstacle,
     });
-    Ok(mesh.await?)
+    tokio::select! {
+        mesh = mesh => Ok(mesh?),
+        Err(error) = server::refuse_while_starting(admin.try_clone()?, &config.name, told) => {
+            Err(error).context("the admin socket")
+        }
+    }
 }
 
 /// What the node's processes are made of.

@@ -11,6 +11,7 @@ mod outside;
 mod pids;
 mod rehoming;
 mod rig;
+mod starting;
 mod unmet;
 mod volumes;
 

@@ -34,7 +34,13 @@ impl Members {
                 }
             }
         };
-        tracing::info!(member = asked.member, address = %asked.address, ?answer, "a newcomer asks");
+        let (member, address) = (asked.member, asked.address);
+        if matches!(answer, JoinAnswer::Linked(_)) {
+            // It is asked ten times a second while somebody is missing.
+            tracing::debug!(member, %address, ?answer, "a newcomer asks");
+        } else {
+            tracing::info!(member, %address, ?answer, "a newcomer asks");
+        }
         self.tasks.spawn(async move {
             // One that does not wait for its answer asks again.
             let _ = asked.answer(&answer).await;

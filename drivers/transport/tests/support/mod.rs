@@ -287,6 +287,7 @@ pub(crate) fn config(ca: &keys::Ca, node: u32) -> MeshConfig {
         ca_pem: ca.cert_pem.clone(),
         cert_pem: keys.cert_pem,
         key_pem: keys.key_pem,
+        obstacle: tokio::sync::watch::Sender::default(),
     }
 }
 

@@ -6,9 +6,12 @@
 mod storm;
 
 use super::signals::{end_as, killed_by};
-use super::{EXIT_DUNIX, Failure, runtime};
+use super::{EXIT_DUNIX, runtime};
 use crate::{
-    admin::{client, discovery::Fabric},
+    admin::{
+        client::{self, ClientError},
+        discovery::Fabric,
+    },
     cli::{LabArgs, LabRoot},
 };
 use dunix_admin_api::ExitStatus;
@@ -53,7 +56,10 @@ fn run_lab(args: &LabArgs) -> Result<ExitStatus, LabError> {
     let mut caught = None;
     let started = start(args, &mut |node| {
         caught = take_signal(signals.as_fd()).unwrap_or(None);
-        if caught.is_some() { Err(LabError::Abandoned) } else { is_ready(node) }
+        if caught.is_some() {
+            return Err(LabError::Abandoned);
+        }
+        Ok(matches!(readiness(node)?, Readiness::Ready))
     });
     let (lab, name) = match (started, caught) {
         (Err(LabError::Abandoned), Some(signal)) => return Ok(signal_status(signal)),
@@ -79,52 +85,6 @@ fn run_lab(args: &LabArgs) -> Result<ExitStatus, LabError> {
     }
     lab.shutdown().inspect(|end| report_end("lab", end));
     status
-}
-
-/// Builds what is asked for, says that it is `up`, and waits for a signal or the end. Returns the exit status, and why it
-/// ended if it did by itself.
-pub(super) fn run_until_ended(
-    config: &LabConfig,
-    up: &str,
-) -> Result<(u8, Option<LabEnd>), LabError> {
-    let signals = termination_signals().map_err(|error| host("block signals", error.into()))?;
-    let mut caught = None;
-    let started = Lab::start(config, &mut |node| {
-        caught = take_signal(signals.as_fd()).unwrap_or(None);
-        if caught.is_some() { Err(LabError::Abandoned) } else { is_ready(node) }
-    });
-    let lab = match (started, caught) {
-        (Err(LabError::Abandoned), Some(signal)) => {
-            return Ok((signal_status(signal).shell_code(), None));
-        }
-        (started, _) => started?,
-    };
-    say!("{up}");
-    let status = supervise(&lab, &signals, None)?;
-    if lab.ended().is_none() {
-        lab.nodes().iter().for_each(rest);
-    }
-    Ok((status.shell_code(), lab.shutdown()))
-}
-
-/// Lets a node that is about to be ended have others wait for it, if they need it.
-fn rest(node: &NodeHandle) {
-    let fabric = Fabric { name: String::new(), sockets: vec![node.socket.clone()] };
-    let Ok(runtime) = runtime() else { return };
-    match runtime.block_on(client::rest(&fabric)) {
-        Ok(others) if others.is_empty() => {}
-        Ok(others) => {
-            let names: Vec<&str> = others.iter().map(|node| node.name.as_str()).collect();
-            say!(
-                "what runs on {} needs this node's files, and waits for half an hour until it is back",
-                names.join(", ")
-            );
-        }
-        Err(error) => {
-            let Failure { message, .. } = error.into();
-            say!("dunix: the other nodes do not wait for this one: {message}");
-        }
-    }
 }
 
 /// Tells people why it ended by itself.
@@ -160,7 +120,7 @@ fn in_form(report: &storm::Report, json: bool) -> String {
     as_json.unwrap_or_else(|| report.to_string())
 }
 
-fn host(step: &str, source: std::io::Error) -> LabError {
+pub(super) fn host(step: &str, source: std::io::Error) -> LabError {
     LabError::Step { step: step.to_owned(), source }
 }
 
@@ -200,14 +160,26 @@ fn config(args: &LabArgs, name: &str) -> LabConfig {
     config
 }
 
+/// A node that starts.
+pub(super) enum Readiness {
+    Ready,
+    NotYet,
+    /// Why not, for people.
+    Waits(String),
+}
+
 /// Asks one node. Its socket exists before its daemon: no answer only means not yet.
-fn is_ready(node: &NodeHandle) -> Result<bool, LabError> {
+pub(super) fn readiness(node: &NodeHandle) -> Result<Readiness, LabError> {
     let fabric = Fabric { name: String::new(), sockets: vec![node.socket.clone()] };
     let runtime = runtime().map_err(|error| host("ask a node", error))?;
     let answer = runtime.block_on(async {
         tokio::time::timeout(READY_ANSWER_WITHIN, client::ready(&fabric)).await
     });
-    Ok(matches!(answer, Ok(Ok(()))))
+    Ok(match answer {
+        Ok(Ok(())) => Readiness::Ready,
+        Ok(Err(ClientError::Refused(error))) => Readiness::Waits(error.message),
+        Ok(Err(ClientError::Connection(_))) | Err(_) => Readiness::NotYet,
+    })
 }
 
 fn greeting(args: &LabArgs, lab: &Lab, name: &str) -> String {
@@ -226,7 +198,7 @@ fn spawn(fabric: &str, command: &[OsString]) -> Result<Child, LabError> {
 }
 
 /// Waits for the first of: the program's end, the lab's end, a signal. Returns the exit status.
-fn supervise(
+pub(super) fn supervise(
     lab: &Lab,
     signals: &OwnedFd,
     program: Option<&mut Child>,
@@ -285,6 +257,6 @@ fn status_of(status: std::process::ExitStatus) -> ExitStatus {
     status.signal().map_or(ExitStatus::Exited(code.unwrap_or(EXIT_DUNIX)), signal_status)
 }
 
-fn signal_status(signal: i32) -> ExitStatus {
+pub(super) fn signal_status(signal: i32) -> ExitStatus {
     u8::try_from(signal).map_or(ExitStatus::Exited(EXIT_DUNIX), killed_by)
 }
