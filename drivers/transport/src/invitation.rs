@@ -175,7 +175,15 @@ pub async fn accept(
     let asked = timeout(HANDSHAKE_TIME_MAX, ask(host, token, public_key)).await;
     let answer = asked.unwrap_or(Err(ConnectError::Slow));
     answer.map_err(|error| {
-        let hint = "the token may have been used or have expired: ask for another (dunix invite)";
+        let is_heard = match &error {
+            ConnectError::Socket(error) if error.kind() == io::ErrorKind::ConnectionRefused => true,
+            error => !error.is_absence(),
+        };
+        let hint = if is_heard {
+            "the token may have been used or have expired: ask for another (dunix invite)"
+        } else {
+            "is that the inviting machine's address (dunix invite --address), and is the port open?"
+        };
         MeshError::NotAdmitted(format!("{host}: {error}; {hint}"))
     })
 }

@@ -1,7 +1,7 @@
 //! `dunix invite` and `dunix join`: a further machine, without carrying a file to it.
 
 use super::{EXIT_DUNIX, EXIT_FAILED, init, node, runtime};
-use crate::cli::{InviteArgs, JoinArgs};
+use crate::cli::{InviteArgs, JoinArgs, NodePlaceArgs};
 use dunix_lab::{LabError, NodeConfig};
 use dunix_transport::{
     MeshError,
@@ -71,15 +71,9 @@ fn own_address() -> IpAddr {
 
 /// Gets this machine's file by an invitation, and is the node.
 pub fn join(args: &JoinArgs) -> ExitCode {
-    let made = get_file(args);
-    match made.and_then(|(file, host)| {
-        let mut place = args.place.clone();
-        if place.interface.is_none() {
-            // Who invites knows the fabric, most likely as one of its nodes.
-            place.peer.push(host.to_string());
-        }
-        node::be_node(&file, &place)
-    }) {
+    // The file has them.
+    let place = NodePlaceArgs { peer: Vec::new(), ..args.place.clone() };
+    match get_file(args).and_then(|file| node::be_node(&file, &place)) {
         Ok(status) => ExitCode::from(status),
         Err(error) => {
             say!("dunix: {error}");
@@ -88,23 +82,28 @@ pub fn join(args: &JoinArgs) -> ExitCode {
     }
 }
 
-fn get_file(args: &JoinArgs) -> Result<(std::path::PathBuf, IpAddr), LabError> {
+fn get_file(args: &JoinArgs) -> Result<std::path::PathBuf, LabError> {
     let hosts = node::resolve(&args.host, PORT)?;
     let host = *hosts.first().ok_or_else(|| LabError::Config(format!("{}: nobody", args.host)))?;
     // Before the token is used up.
     let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&args.dir);
     made.and_then(|()| Ok(access(&args.dir, Access::WRITE_OK)?))
         .map_err(|source| step(&format!("write to {}", args.dir.display()), source))?;
+    args.place.peer.iter().try_for_each(|peer| node::resolve(peer, PORT).map(drop))?;
     let key = keys::make_key().map_err(said)?;
     let runtime = runtime().map_err(|source| step("start", source))?;
     let answer = runtime.block_on(accept(host, &args.token, key.public)).map_err(said)?;
     let member: NodeConfig = serde_json::from_slice(&answer)
         .map_err(|error| LabError::Config(format!("{host} answers no node's file: {error}")))?;
-    let member = NodeConfig { key_pem: key.key_pem, ..member };
+    let mut member = NodeConfig { key_pem: key.key_pem, port: args.place.port, ..member };
+    // Who invites knows the fabric, most likely as one of its nodes.
+    member.peers.extend(args.place.peer.iter().cloned().chain([host.ip().to_string()]));
     let file = init::write_member(&args.dir, &member)?;
     let (name, fabric, file_shown) = (&member.name, &member.fabric, file.display());
-    say!("this machine is {name} of fabric {fabric}; from now on: dunix node {file_shown}");
-    Ok((file, host.ip()))
+    let link = args.place.interface.as_ref().map(|interface| format!(" --interface {interface}"));
+    let link = link.unwrap_or_default();
+    say!("this machine is {name} of fabric {fabric}; from now on: dunix node {file_shown}{link}");
+    Ok(file)
 }
 
 fn said(error: MeshError) -> LabError {

@@ -385,8 +385,7 @@ fn a_machine_joins_by_invitation() {
     let (status, said) = Machine::start(guest, &join).wait_until_ended();
     assert!(status == Some(125) && said.contains("ask for another (dunix invite)"), "{said}");
     let file = elsewhere.join("n2.json");
-    let again = ["node", file.to_str().expect("plain"), "--peer", "10.0.0.2"];
-    let mut two = Machine::start(guest, &again);
+    let mut two = Machine::start(guest, &["node", file.to_str().expect("plain")]);
     two.wait_until_says(UP);
     two.end();
     one.end();
