@@ -120,12 +120,13 @@ pub struct NodePlaceArgs {
 #[command(after_long_help = "\
 Examples:
   dunix drain n2              then end `dunix node` there, and do to the machine what is to be done; the same with n1
+  dunix drain                 the node of this machine
   dunix drain --undo n2       it takes programs again
 
 Exit status: 0 if nothing runs there any more, 1 if a process stays, one elsewhere still has a pipe, socket or terminal there or a volume's move is refused, with the reasons, or no such node answers.")]
 pub struct DrainArgs {
-    /// The node (a name or number of `dunix nodes`)
-    pub node: String,
+    /// The node (a name or number of `dunix nodes`) [default: this machine's]
+    pub node: Option<String>,
     /// Let it take programs again; what has moved stays where it is
     #[arg(long)]
     pub undo: bool,

@@ -27,10 +27,14 @@ const LATE_MAX: u32 = 10;
 /// Empties the node, or lets it take programs again.
 pub async fn run(fabric: &Fabric, args: &DrainArgs) -> Result<(), Failure> {
     let mut stdout = std::io::stdout();
-    client::drain(fabric, args.node.clone(), !args.undo).await?;
+    let meant = match &args.node {
+        Some(node) => node.clone(),
+        None => own_node(fabric).await?,
+    };
+    client::drain(fabric, meant.clone(), !args.undo).await?;
     let nodes = client::nodes(fabric).await?;
-    let Some(node) = find(&nodes, &args.node) else {
-        return Err(Failure::failed(format!("node {} is gone", args.node)));
+    let Some(node) = find(&nodes, &meant) else {
+        return Err(Failure::failed(format!("node {meant} is gone")));
     };
     let name = table::printable(&node.name);
     if args.undo {
@@ -38,7 +42,7 @@ pub async fn run(fabric: &Fabric, args: &DrainArgs) -> Result<(), Failure> {
     }
     let mut places = Places::of(&nodes);
     if places.0.is_empty() {
-        client::drain(fabric, args.node.clone(), false).await?;
+        client::drain(fabric, meant, false).await?;
         return Err(Failure::failed(format!("no other node takes what runs on {name}")));
     }
     let id = node.id;
@@ -49,18 +53,18 @@ pub async fn run(fabric: &Fabric, args: &DrainArgs) -> Result<(), Failure> {
     let how = How { safe: args.safe, wait: true, json: args.json };
     let mut place = async |count: usize| places.deal(fabric, count).await;
     let mut moved = move_all(fabric, how, of_node, &mut place).await;
-    let mut node = settled(fabric, &args.node).await?;
+    let mut node = settled(fabric, &meant).await?;
     for _ in 0..LATE_MAX {
         if moved.is_err() || of_node(&client::processes(fabric).await?).is_empty() {
             break;
         }
         // They were on their way there when it was told.
         moved = move_all(fabric, how, of_node, &mut place).await;
-        node = settled(fabric, &args.node).await?;
+        node = settled(fabric, &meant).await?;
     }
     if node.as_ref().is_some_and(|node| node.kept_objects == 0) {
         // Who has ended since may not have said so yet.
-        node = settled(fabric, &args.node).await?;
+        node = settled(fabric, &meant).await?;
     }
     let mut emptied = moved.map(drop);
     for volume in client::volumes(fabric, VolumeRequest::List).await? {
@@ -85,6 +89,15 @@ pub async fn run(fabric: &Fabric, args: &DrainArgs) -> Result<(), Failure> {
         return Err(Failure::failed(format!("processes elsewhere still need {name}; {hint}")));
     }
     Ok(())
+}
+
+/// The name of this machine's node.
+async fn own_node(fabric: &Fabric) -> Result<String, Failure> {
+    if fabric.sockets.len() > 1 {
+        return Err(Failure::failed("this machine has several nodes: name one of `dunix nodes`"));
+    }
+    let own = client::nodes(fabric).await?.into_iter().find(|node| node.answering);
+    Ok(own.ok_or_else(client::unexpected)?.name)
 }
 
 /// The name of the node that serves a volume now; `None`: none that stays stands by.

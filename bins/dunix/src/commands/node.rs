@@ -12,7 +12,9 @@ use dunix_lab::{
     files_directory,
 };
 use dunix_linux::signal::{take_signal, termination_signals};
+use sd_notify::NotifyState;
 use std::collections::BTreeSet;
+use std::io::IsTerminal;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::os::fd::AsFd;
 use std::path::Path;
@@ -60,7 +62,8 @@ pub(super) fn be_node(file: &Path, args: &NodePlaceArgs) -> Result<u8, LabError>
         }
     };
     let (name, fabric) = (node.name.clone(), node.fabric.clone());
-    let mut up = format!("node {name} of fabric {fabric} is up at {place}; ^C ends it");
+    let hint = if std::io::stderr().is_terminal() { "; ^C ends it" } else { "" };
+    let mut up = format!("node {name} of fabric {fabric} is up at {place}{hint}");
     if node.node == node.authority {
         up += &format!("\nthe fabric's files are kept in {}", files_directory(&fabric).display());
     }
@@ -124,6 +127,7 @@ fn run_until_ended(config: &LabConfig, up: &str) -> Result<(u8, Option<LabEnd>),
             && said.insert(why.clone())
         {
             say!("{why}");
+            tell_manager(&[NotifyState::Status(why)]);
         }
         Ok(matches!(readiness, Readiness::Ready))
     });
@@ -134,11 +138,19 @@ fn run_until_ended(config: &LabConfig, up: &str) -> Result<(u8, Option<LabEnd>),
         (started, _) => started?,
     };
     say!("{up}");
+    tell_manager(&[NotifyState::Ready, NotifyState::Status(up.lines().next().unwrap_or_default())]);
     let status = supervise(&lab, &signals, None)?;
     if lab.ended().is_none() {
         lab.nodes().iter().for_each(rest);
     }
     Ok((status.shell_code(), lab.shutdown()))
+}
+
+/// Tells the manager of services that has started this process, if one has (sd_notify(3)).
+fn tell_manager(state: &[NotifyState<'_>]) {
+    if let Err(error) = sd_notify::notify(state) {
+        say!("dunix: the manager of services is not told: {error}");
+    }
 }
 
 /// Lets a node that is about to be ended have others wait for it, if they need it.

@@ -165,6 +165,15 @@ impl Machine {
 
     /// The same of a node that has a fault at this point (`DUNIX_FAULT`).
     pub(crate) fn start_with_fault(space: &str, arguments: &[&str], fault: &str) -> Machine {
+        Machine::start_with(space, arguments, ("DUNIX_FAULT", fault))
+    }
+
+    /// The same with this variable in its environment.
+    pub(crate) fn start_with(
+        space: &str,
+        arguments: &[&str],
+        (name, value): (&str, &str),
+    ) -> Machine {
         // What a machine keeps there is its own, and outlives its node. Not over /var/lib/dunix: a lab on the host that
         // ends removes that folder, and the kernel what is mounted over it elsewhere. Tests work in /srv, where the host's names
         // would be in their way.
@@ -178,7 +187,7 @@ impl Machine {
             .env("SPACE", format!("/run/netns/{space}"))
             .env("DISK", disk(space))
             .env("DUNIX", DUNIX)
-            .env("DUNIX_FAULT", fault)
+            .env(name, value)
             .stderr(Stdio::piped())
             .spawn();
         let mut node = node.expect("unshare starts");

@@ -1,7 +1,9 @@
 //! A node that cannot take part yet says why, to who has started it and to who asks it.
 
 use crate::rig::{Keys, Link, Machine, Routes};
-use crate::{UP, start, up};
+use crate::{UP, nodes_of, start, up};
+use std::os::unix::net::UnixDatagram;
+use std::time::Duration;
 
 #[test]
 fn a_node_says_where_nobody_answers() {
@@ -35,5 +37,36 @@ fn a_node_says_that_it_is_alone_on_its_link() {
     let one = up(&link, &keys, 1);
     two.wait_until_says(UP);
     two.end();
+    one.end();
+}
+
+/// What `dunix@.service` relies on: sd_notify(3), a drain that names no node, and an end by SIGTERM.
+#[test]
+fn a_node_is_a_service() {
+    let link = Link::new(2);
+    let keys = Keys::new("service", 2);
+    let path = keys.directory.join("manager");
+    let manager = UnixDatagram::bind(&path).expect("bound");
+    manager.set_read_timeout(Some(Duration::from_secs(60))).expect("set");
+    let hear = || {
+        let mut message = [0; 512];
+        let length = manager.recv(&mut message).expect("it tells");
+        String::from_utf8_lossy(&message[..length]).into_owned()
+    };
+    let arguments = ["node", &keys.file(2), "--interface", "port"];
+    let variable = ("NOTIFY_SOCKET", path.to_str().expect("plain"));
+    let two = Machine::start_with(&link.spaces[1], &arguments, variable);
+    assert_eq!(hear(), "STATUS=n2 waits: no node of fabric service is heard on this link\n");
+    let one = up(&link, &keys, 1);
+    let ready = std::iter::repeat_with(hear).find(|told| !told.starts_with("STATUS=n2 waits"));
+    assert_eq!(ready.as_deref(), Some("READY=1\nSTATUS=node n2 of fabric service is up at port\n"));
+
+    let mut job = one.command(&["run", "--node", "n2", "sleep", "4711.9"]).spawn().expect("runs");
+    one.wait_until_prints(&["ps", "--json"], |json| nodes_of(json, "4711.9") == [2_u64]);
+    let said = two.dunix(&["drain", "--safe"]);
+    assert!(said.ends_with("n2 is empty\n"), "{said}");
+    two.end();
+    one.dunix(&["run", "pkill", "sleep"]);
+    assert_eq!(job.wait().expect("wait").code(), Some(128 + 15));
     one.end();
 }
