@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 pub struct NodeInfo {
     pub id: NodeId,
     pub name: String,
+    /// The host name of its machine; empty in a lab, and if it does not answer.
+    pub machine: String,
     pub state: NodeState,
     /// The node that answers the request.
     pub answering: bool,

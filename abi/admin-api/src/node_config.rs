@@ -42,6 +42,9 @@ pub struct NodeConfig {
     pub node: NodeId,
     /// This node's name, for people.
     pub name: String,
+    /// The host name of its machine, which is in no node's file; empty in a lab.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub machine: String,
     /// Nodes that the fabric starts with; ready means that all of them answer.
     pub nodes: u32,
     /// Nodes may join later and come back: the authority admits each. `false`: a lab makes all of them at once.

@@ -16,7 +16,8 @@ pub(crate) fn node_configs(config: &LabConfig) -> Result<Vec<NodeConfig>, LabErr
         let interface = NODE_INTERFACE.to_owned();
         let (cpus, memory) = (config.cpus(), config.memory_per_node);
         let (outside, trusted) = (config.outside, config.trusted.clone());
-        let node = NodeConfig { admits: true, ..node.clone() };
+        let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        let node = NodeConfig { admits: true, machine, ..node.clone() };
         return Ok(vec![NodeConfig { interface, cpus, memory, outside, trusted, ..node }]);
     }
     let mut nodes = make_members(&config.name, config.nodes)?;
@@ -104,6 +105,7 @@ impl FabricKeys {
             fabric: self.fabric.clone(),
             node,
             name: format!("n{number}"),
+            machine: String::new(),
             nodes: 1,
             admits: true,
             interface: String::new(),

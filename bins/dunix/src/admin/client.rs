@@ -172,7 +172,7 @@ async fn list_nodes(
     let connection = Connection::open(fabric, request).await?;
     let take = |frame| if let ServerFrame::Nodes(list) = frame { Some(list) } else { None };
     let mut nodes = connection.collect_within(limit, take).await?;
-    nodes.sort_by_key(|node| node.id);
+    nodes.sort_by_key(|node| node.id.member());
     Ok(nodes)
 }
 

@@ -57,10 +57,17 @@ fn lay_out(nodes: &[NodeInfo]) -> Table {
             coordinate(node),
             table::bytes(traffic.stream_bytes_sent + traffic.message_bytes_sent),
             table::bytes(traffic.stream_bytes_received + traffic.message_bytes_received),
-            format!("{}{}", node.address, if node.plain_text { " (not encrypted)" } else { "" }),
+            place(node),
         ]);
     }
     table
+}
+
+/// Its machine's name, and where the answering node reaches it.
+fn place(node: &NodeInfo) -> String {
+    let plain = if node.plain_text { "(not encrypted)" } else { "" };
+    let parts = [node.machine.as_str(), &node.address, plain];
+    parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" ")
 }
 
 /// The name; a star marks the node that holds the tree's authority.

@@ -143,6 +143,7 @@ impl Local for ThisNode {
         NodeInfo {
             id: self.config.node,
             name: self.config.name.clone(),
+            machine: self.config.machine.clone(),
             state: if self.load.is_draining() { NodeState::Draining } else { NodeState::Up },
             answering: false,
             tree_authority: self.config.node == self.config.authority,

@@ -162,6 +162,7 @@ impl Overview {
         NodeInfo {
             id,
             name,
+            machine: String::new(),
             state,
             answering: false,
             tree_authority: id == self.mesh.founder(),

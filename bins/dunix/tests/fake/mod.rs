@@ -143,6 +143,7 @@ impl AdminBackend for Fake {
         let node = |id: u32| NodeInfo {
             id: NodeId(id),
             name: format!("n{id}"),
+            machine: String::new(),
             state: match self.drained.lock().unwrap().contains(&format!("n{id}")) {
                 true if is_silent => NodeState::Suspect,
                 true => NodeState::Draining,

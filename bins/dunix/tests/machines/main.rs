@@ -41,14 +41,11 @@ fn up(link: &Link, keys: &Keys, node: u32) -> Machine {
 
 /// Nodes by name, as `dunix nodes` lists them.
 fn lists(nodes: &[&str]) -> impl Fn(&str) -> bool {
-    let mut wanted: Vec<String> = nodes.iter().map(|node| (*node).to_owned()).collect();
-    wanted.sort();
+    let wanted: Vec<String> = nodes.iter().map(|node| (*node).to_owned()).collect();
     move |json: &str| {
         let list: serde_json::Value = serde_json::from_str(json).expect("JSON");
         let names = list.as_array().expect("a list").iter().map(|node| node["name"].as_str());
-        let mut names: Vec<&str> = names.map(|name| name.expect("a name")).collect();
-        names.sort_unstable();
-        names == wanted
+        names.map(|name| name.expect("a name")).eq(&wanted)
     }
 }
 
@@ -92,7 +89,9 @@ fn two_machines_are_one_fabric() {
     machines.iter_mut().for_each(|machine| machine.wait_until_says(UP));
     let [one, two] = machines;
     let nodes = two.dunix(&["nodes"]);
-    assert!(nodes.contains("n1") && nodes.contains("n2"), "{nodes}");
+    let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    let is_here = |line: &str| line.split_whitespace().any(|word| word == host);
+    assert_eq!(nodes.lines().filter(|line| is_here(line)).count(), 2, "{nodes}");
     let script = "echo written on n2 > /tmp/dunix-test.note; exec cat /proc/sys/kernel/hostname";
     let host = one.dunix(&["run", "--node", "n2", "--", "sh", "-c", script]);
     assert_eq!(host, "machines\n");

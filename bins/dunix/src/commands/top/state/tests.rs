@@ -7,6 +7,7 @@ fn node(number: u32) -> NodeInfo {
     NodeInfo {
         id: NodeId(number),
         name: format!("n{number}"),
+        machine: String::new(),
         state: NodeState::Up,
         answering: number == 1,
         tree_authority: number == 1,
