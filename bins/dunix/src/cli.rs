@@ -118,7 +118,7 @@ In a program of the fabric nothing is relayed: dunix goes to the node that is as
 pub struct RunArgs {
     #[command(flatten)]
     pub place: PlaceArgs,
-    /// Working directory in the fabric [default: this one, or / if it is not there]
+    /// Working directory in the fabric [default: this one, or /tmp if it is not there]
     #[arg(long, short = 'C', value_name = "DIR")]
     pub cwd: Option<PathBuf>,
     /// Set a variable, or with a bare name pass it on from the caller even with --clear-env

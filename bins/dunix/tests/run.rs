@@ -99,9 +99,13 @@ fn environment_and_directory_are_the_callers() {
 fn a_directory_that_is_not_there_matters_only_if_asked_for() {
     let fabric = Fabric::start("cwd");
     let output = fabric.dunix(&["run", "pwd"]).current_dir(ABSENT).output().unwrap();
-    assert_eq!(output.stdout, b"/\n");
-    let note = format!("dunix: there is no {ABSENT} here; running in /\n");
-    assert_eq!(String::from_utf8_lossy(&output.stderr), note);
+    assert_eq!(output.stdout, b"/tmp\n");
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        said.starts_with(&format!("dunix: there is no {ABSENT} here; running in /tmp\n")),
+        "{said}"
+    );
+    assert!(said.ends_with("a volume shows it: dunix help volume\n"), "{said}");
     assert_eq!(code(&fabric, &["--cwd", ABSENT, "pwd"]), Some(125));
 }
 

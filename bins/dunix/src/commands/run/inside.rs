@@ -10,11 +10,17 @@ use dunix_ids::{Company, Pid};
 use std::{
     ffi::OsStr,
     os::unix::{ffi::OsStrExt, process::CommandExt},
+    path::Path,
     process::Command,
 };
 
-/// Returns only if the program does not start.
-pub(super) fn run(fabric: &Fabric, request: RunRequest) -> Failure {
+/// Returns only if the program does not start. `cwd`: where it is to work, if not where this process does.
+pub(super) fn run(fabric: &Fabric, request: RunRequest, cwd: Option<&Path>) -> Failure {
+    if let Some(cwd) = cwd
+        && let Err(error) = std::env::set_current_dir(cwd)
+    {
+        return dunix_failed(&format!("the working directory {}: {error}", cwd.display()));
+    }
     if let Err(failure) = go(fabric, &request.placement) {
         return failure;
     }
@@ -35,7 +41,7 @@ pub(super) fn run(fabric: &Fabric, request: RunRequest) -> Failure {
     });
     let mut command = Command::new(text(program));
     command.args(arguments.iter().map(|argument| text(argument)));
-    command.env_clear().envs(variables).current_dir(text(&request.cwd));
+    command.env_clear().envs(variables);
     Failure::of_exec(text(program), &command.exec())
 }
 

@@ -29,13 +29,10 @@ use crate::{
     cli::RunArgs,
 };
 use dunix_admin_api::{ErrorKind, ExitStatus, NodeInfo, NodeState, Request, RunRequest};
-use std::{process::ExitCode, time::Duration};
+use std::{ffi::OsStr, os::unix::ffi::OsStrExt, path::Path, process::ExitCode, time::Duration};
 
 /// How long a program may take to start before anything is said.
 const STARTS_WITHIN: Duration = Duration::from_secs(1);
-
-/// What a user may do about a directory that the tree hides.
-const HOW_TO_SHOW: &str = "the fabric does not see into it; a volume lets it: dunix help volume";
 
 /// Runs the program; the exit status is as a shell's.
 pub fn run(fabric: Option<&str>, args: &RunArgs) -> ExitCode {
@@ -51,7 +48,7 @@ fn run_in(fabric: &Fabric, args: &RunArgs) -> Result<ExitStatus, Failure> {
     let request = request::build(args, with_terminal)
         .map_err(|message| Failure { message, status: EXIT_DUNIX })?;
     if fabric.is_ours() {
-        return Err(inside::run(fabric, request));
+        return Err(inside::run(fabric, request, args.cwd.as_deref()));
     }
     let runtime = runtime().map_err(|error| dunix_failed(&error.to_string()))?;
     let outcome = runtime.block_on(async {
@@ -62,11 +59,9 @@ fn run_in(fabric: &Fabric, args: &RunArgs) -> Result<ExitStatus, Failure> {
             Err(ClientError::Refused(error))
                 if error.kind == ErrorKind::NoSuchDirectory && args.cwd.is_none() =>
             {
-                say!("dunix: {}; running in /", error.message);
-                if let Some(closed) = request::closed_part(&request) {
-                    say!("dunix: not all users may read {}, so {HOW_TO_SHOW}", closed.display());
-                }
-                ask(fabric, request::in_root(request), &mut signals).await
+                say!("dunix: {}; running in {}", error.message, request::ELSEWHERE);
+                tell_why_hidden(Path::new(OsStr::from_bytes(&request.cwd)));
+                ask(fabric, request::elsewhere(request), &mut signals).await
             }
             outcome => outcome,
         }
@@ -74,6 +69,21 @@ fn run_in(fabric: &Fabric, args: &RunArgs) -> Result<ExitStatus, Failure> {
     // The reader of standard input may be blocked for ever: it is left to the process's exit.
     runtime.shutdown_background();
     outcome.map_err(failure)
+}
+
+/// Says why the fabric lacks a directory that this machine has.
+fn tell_why_hidden(directory: &Path) {
+    const HOW_TO_SHOW: &str = "a volume shows it: dunix help volume";
+    if let Some(closed) = request::closed_part(directory) {
+        let closed = closed.display();
+        say!(
+            "dunix: not all users may read {closed}, so the fabric does not see into it; {HOW_TO_SHOW}"
+        );
+    } else if directory.is_dir() {
+        say!(
+            "dunix: the fabric has the file systems that its first machine had when its node started; {HOW_TO_SHOW}"
+        );
+    }
 }
 
 async fn ask(

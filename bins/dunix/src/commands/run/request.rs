@@ -50,17 +50,20 @@ pub(super) fn build(args: &RunArgs, with_terminal: bool) -> Result<RunRequest, S
     })
 }
 
-/// The same request in `/`: the caller's own directory need not exist in the fabric.
-pub(super) fn in_root(mut request: RunRequest) -> RunRequest {
-    request.cwd = ByteBuf::from(b"/");
+/// Where a program runs if the fabric lacks the caller's directory, as with Slurm's srun(1). Not `/`, where `rm -r *` would reach all volumes.
+pub(super) const ELSEWHERE: &str = "/tmp";
+
+/// The same request [`ELSEWHERE`].
+pub(super) fn elsewhere(mut request: RunRequest) -> RunRequest {
+    request.cwd = ByteBuf::from(ELSEWHERE);
     request.env.retain(|entry| !entry.starts_with(b"PWD=") && !entry.starts_with(b"OLDPWD="));
     request
 }
 
-/// The directory above that of a request which hides it from other users of this machine, and so from the fabric's tree.
-pub(super) fn closed_part(request: &RunRequest) -> Option<&Path> {
+/// The directory above this one which hides it from other users of this machine, and so from the fabric's tree.
+pub(super) fn closed_part(directory: &Path) -> Option<&Path> {
     let is_closed = |part: &&Path| part.metadata().is_ok_and(|it| it.mode() & SEARCHED_BY_ALL == 0);
-    Path::new(OsStr::from_bytes(&request.cwd)).ancestors().skip(1).filter(is_closed).last()
+    directory.ancestors().skip(1).filter(is_closed).last()
 }
 
 fn placement(args: &PlaceArgs) -> Placement {
@@ -74,8 +77,9 @@ fn placement(args: &PlaceArgs) -> Placement {
 }
 
 fn directory(args: &RunArgs) -> Result<PathBuf, String> {
-    // A caller in a removed directory still can run something.
-    let here = std::env::current_dir().unwrap_or_else(|_| PathBuf::from("/"));
+    // A removed directory has the name that the kernel shows, which is as absent in the fabric.
+    let here = std::env::current_dir().or_else(|_| std::fs::read_link("/proc/self/cwd"));
+    let here = here.map_err(|error| format!("the working directory: {error}"))?;
     match &args.cwd {
         Some(cwd) if cwd.as_os_str().is_empty() => Err("--cwd is empty".to_owned()),
         Some(cwd) => Ok(here.join(cwd)),
@@ -151,7 +155,6 @@ mod tests {
         let scratch = tempfile::tempdir_in("/tmp").unwrap();
         let cwd = scratch.path().join("closed/too/work");
         std::fs::create_dir_all(&cwd).unwrap();
-        let request = build(&args(&["-C", cwd.to_str().unwrap()]), false).unwrap();
         let set_mode = |part, mode| {
             let mode = std::os::unix::fs::PermissionsExt::from_mode(mode);
             std::fs::set_permissions(scratch.path().join(part), mode).unwrap();
@@ -159,10 +162,10 @@ mod tests {
         for part in ["", "closed", "closed/too"] {
             set_mode(part, 0o755);
         }
-        assert_eq!(closed_part(&request), None);
+        assert_eq!(closed_part(&cwd), None);
         set_mode("closed", 0o750);
         set_mode("closed/too", 0o700);
-        assert_eq!(closed_part(&request), Some(&*scratch.path().join("closed")));
+        assert_eq!(closed_part(&cwd), Some(&*scratch.path().join("closed")));
     }
 
     #[test]
