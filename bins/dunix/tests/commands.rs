@@ -424,3 +424,29 @@ fn restore_relays_and_exits_as_run_does() {
     assert_eq!(missing.status.code(), Some(125));
     assert_eq!(fabric.output(&["restore"]).status.code(), Some(125));
 }
+
+#[test]
+fn who_is_not_root_is_told_to_be() {
+    use std::os::unix::{fs::PermissionsExt, process::CommandExt};
+    let fabric = Fabric::start("user");
+    // The build directory may be closed to him.
+    let copy = fabric.run_dir.join("dunix");
+    assert!(
+        std::process::Command::new("cp")
+            .arg(env!("CARGO_BIN_EXE_dunix"))
+            .arg(&copy)
+            .status()
+            .unwrap()
+            .success()
+    );
+    for (path, mode) in
+        [(&fabric.run_dir, 0o755), (&copy, 0o755), (&fabric.run_dir.join("fake"), 0o700)]
+    {
+        std::fs::set_permissions(path, PermissionsExt::from_mode(mode)).unwrap();
+    }
+    let mut ps = std::process::Command::new(copy);
+    let output =
+        ps.arg("ps").env_clear().env("DUNIX_RUN_DIR", &fabric.run_dir).uid(1000).output().unwrap();
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.code() == Some(125) && said.ends_with("run dunix as root\n"), "{said}");
+}

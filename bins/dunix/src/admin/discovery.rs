@@ -82,22 +82,26 @@ pub fn live(run_dir: &Path) -> Result<Vec<Fabric>> {
         }
         Err(error) => bail!("{}: {error}", run_dir.display()),
     };
-    let mut fabrics: Vec<Fabric> = entries
-        .flatten()
-        .filter_map(|entry| {
-            let name = entry.file_name().into_string().ok()?;
-            let sockets = sockets(&entry.path());
-            let lives = sockets.iter().any(|socket| may_answer(socket));
-            lives.then_some(Fabric { name, sockets })
-        })
-        .collect();
+    let mut fabrics = Vec::new();
+    for entry in entries.flatten() {
+        let Ok(name) = entry.file_name().into_string() else { continue };
+        let sockets = match sockets(&entry.path()) {
+            // Whatever its sockets are called, connect(2) says the same.
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+                vec![entry.path().join("n1.sock")]
+            }
+            found => found.unwrap_or_default(),
+        };
+        if sockets.iter().any(|socket| may_answer(socket)) {
+            fabrics.push(Fabric { name, sockets });
+        }
+    }
     fabrics.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(fabrics)
 }
 
-fn sockets(directory: &Path) -> Vec<PathBuf> {
-    let Ok(entries) = fs::read_dir(directory) else { return Vec::new() };
-    let mut numbered: Vec<(u32, PathBuf)> = entries
+fn sockets(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut numbered: Vec<(u32, PathBuf)> = fs::read_dir(directory)?
         .flatten()
         .filter_map(|entry| {
             let name = entry.file_name().into_string().ok()?;
@@ -106,7 +110,7 @@ fn sockets(directory: &Path) -> Vec<PathBuf> {
         })
         .collect();
     numbered.sort();
-    numbered.into_iter().map(|(_, path)| path).collect()
+    Ok(numbered.into_iter().map(|(_, path)| path).collect())
 }
 
 /// A socket that the caller may not open counts: the command then says so.
