@@ -437,6 +437,7 @@ Examples:
   dunix checkpoint 4711 job.image           the process goes on
   dunix checkpoint --stop 4711 job.image    it ends, without having run on
   dunix checkpoint --with-children 4711 job.image    and all that descends from it
+  dunix checkpoint 4711 - | zstd > job.zst    compressed; back by: dunix restore <(zstdcat job.zst)
   dunix restore job.image                   there it is again
 
 Exit status: 0 if FILE is the image, 1 if there is none, with the reason.")]
@@ -450,7 +451,7 @@ pub struct CheckpointArgs {
     /// PID of the fabric, as `dunix ps` shows it
     #[arg(value_parser = pid)]
     pub pid: Pid,
-    /// Where to write the image
+    /// Where to write the image; - is standard output, but not with --stop
     pub file: PathBuf,
     /// Print JSON
     #[arg(long)]
@@ -482,7 +483,7 @@ pub struct RestoreArgs {
     /// Whether the program gets a terminal in the place of its standard streams
     #[arg(long, value_name = "WHEN", default_value = "auto")]
     pub pty: When,
-    /// The image
+    /// The image; - is standard input, of which nothing is left for the process
     pub file: PathBuf,
 }
 

@@ -21,10 +21,10 @@ use dunix_ids::Pid;
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, linkat};
 use std::{
     cell::Cell,
-    ffi::OsString,
+    ffi::{OsStr, OsString},
     fs::File,
     io::{IsTerminal, Write},
-    os::fd::AsRawFd,
+    os::fd::{AsFd, AsRawFd},
     path::{Path, PathBuf},
     time::{Duration, Instant},
 };
@@ -45,10 +45,15 @@ const GIVES_UP: [u8; 3] = [SIGHUP, SIGINT, SIGTERM];
 
 /// Takes the image and says what came of it.
 pub async fn run(fabric: &Fabric, args: &CheckpointArgs) -> Result<(), Failure> {
-    let mut signals = catch(&GIVES_UP)?;
     // Whatever ends this drops the part that was written.
     let is_whole = Cell::new(false);
     let mut taking = std::pin::pin!(take(fabric, args, &is_whole));
+    if is_stream(&args.file) {
+        let why = "--stop needs a file: nobody knows whether what goes to standard output is kept";
+        // No signal is caught: there is nothing to drop, and a write may wait for ever.
+        return if args.stop { Err(Failure::failed(why)) } else { taking.await };
+    }
+    let mut signals = catch(&GIVES_UP)?;
     let number = tokio::select! {
         done = &mut taking => return done,
         Some(number) = signals.recv() => number,
@@ -60,6 +65,11 @@ pub async fn run(fabric: &Fabric, args: &CheckpointArgs) -> Result<(), Failure> 
         return tokio::time::timeout(LAST_WORD_WITHIN, taking).await.unwrap_or(Err(late));
     }
     Err(Failure { message: "interrupted: there is no image".to_owned(), status: 128 + number })
+}
+
+/// Whether this name stands for standard output, or input.
+pub(super) fn is_stream(file: &Path) -> bool {
+    file == Path::new("-")
 }
 
 /// Takes that of a tree again as long as some of it is elsewhere. From the first refusal on its node lets no more of it go.
@@ -104,6 +114,12 @@ async fn try_take(
                     word.await.map_err(ClientError::from)?;
                 }
             }
+            // Another try would follow these bytes.
+            ServerFrame::Checkpointed(outcome @ CheckpointOutcome::Refused(_))
+                if is_stream(&args.file) && image.bytes > 0 =>
+            {
+                return tell(args, &outcome).map(|()| outcome);
+            }
             ServerFrame::Checkpointed(outcome) => return Ok(outcome),
             _ => return Err(client::unexpected().into()),
         }
@@ -111,14 +127,18 @@ async fn try_take(
 }
 
 fn tell(args: &CheckpointArgs, outcome: &CheckpointOutcome) -> Result<(), Failure> {
-    let mut stdout = std::io::stdout();
+    let mut out: Box<dyn Write> = if is_stream(&args.file) {
+        Box::new(std::io::stderr())
+    } else {
+        Box::new(std::io::stdout())
+    };
     if args.json {
-        serde_json::to_writer(&mut stdout, outcome).map_err(std::io::Error::from)?;
-        stdout.write_all(b"\n")?;
+        serde_json::to_writer(&mut out, outcome).map_err(std::io::Error::from)?;
+        out.write_all(b"\n")?;
     }
     match outcome {
         CheckpointOutcome::Taken(taken) if !args.json => {
-            Ok(writeln!(stdout, "{}", in_words(args.pid, taken))?)
+            Ok(writeln!(out, "{}", in_words(args.pid, taken))?)
         }
         CheckpointOutcome::Taken(_) => Ok(()),
         CheckpointOutcome::Refused(refused) => {
@@ -163,6 +183,8 @@ enum Part {
     Nameless(File),
     /// On a file system that has no such files.
     Hidden(NamedTempFile),
+    /// Standard output. What has gone there is not taken back; who restores it finds that it is cut short.
+    Stream(File),
 }
 
 impl Image {
@@ -174,16 +196,13 @@ impl Image {
         };
         let name = place.file_name().ok_or_else(|| failed(place, "not the name of a file"))?;
         // It would take the place of /dev/null, or of the link /dev/stdout, for the whole machine.
-        if place.symlink_metadata().is_ok_and(|there| !there.is_file()) {
+        if !is_stream(place) && place.symlink_metadata().is_ok_and(|there| !there.is_file()) {
             return Err(failed(place, "not a regular file; an image replaces no other"));
         }
         let mut prefix = OsString::from(".");
         prefix.extend([name, ".".as_ref()]);
-        let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
-        let part = match rustix::fs::open(directory, flags, Mode::RUSR | Mode::WUSR) {
-            Ok(file) => Ok(Part::Nameless(file.into())),
-            Err(_) => Builder::new().prefix(&prefix).tempfile_in(directory).map(Part::Hidden),
-        };
+        let part =
+            if is_stream(place) { Part::stream() } else { Part::file_in(directory, &prefix) };
         let part = Some(part.map_err(|error| failed(place, &error.to_string()))?);
         Ok(Image {
             place: place.to_owned(),
@@ -208,11 +227,15 @@ impl Image {
     }
 
     fn put_in_place(&self, part: Part) -> std::io::Result<()> {
-        part.file().sync_all()?;
         let hidden = match part {
-            Part::Hidden(file) => file.into_temp_path(),
+            Part::Stream(_) => return Ok(()),
+            Part::Hidden(file) => {
+                file.as_file().sync_all()?;
+                file.into_temp_path()
+            }
             // link(2) replaces nothing.
             Part::Nameless(file) => {
+                file.sync_all()?;
                 let own = format!("/proc/self/fd/{}", file.as_raw_fd());
                 let link = |to: &Path| Ok(linkat(CWD, &own, CWD, to, AtFlags::SYMLINK_FOLLOW)?);
                 Builder::new().prefix(&self.prefix).make_in(&self.directory, link)?.into_temp_path()
@@ -224,9 +247,25 @@ impl Image {
 }
 
 impl Part {
+    fn file_in(directory: &Path, prefix: &OsStr) -> std::io::Result<Part> {
+        let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
+        match rustix::fs::open(directory, flags, Mode::RUSR | Mode::WUSR) {
+            Ok(file) => Ok(Part::Nameless(file.into())),
+            Err(_) => Builder::new().prefix(prefix).tempfile_in(directory).map(Part::Hidden),
+        }
+    }
+
+    fn stream() -> std::io::Result<Part> {
+        let stdout = std::io::stdout();
+        if stdout.is_terminal() {
+            return Err(std::io::Error::other("an image is not written to a terminal"));
+        }
+        Ok(Part::Stream(stdout.as_fd().try_clone_to_owned()?.into()))
+    }
+
     fn file(&self) -> &File {
         match self {
-            Part::Nameless(file) => file,
+            Part::Nameless(file) | Part::Stream(file) => file,
             Part::Hidden(file) => file.as_file(),
         }
     }

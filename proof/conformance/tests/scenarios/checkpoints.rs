@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("a_process_comes_back_as_it_was", a_process_comes_back_as_it_was),
     Scenario::new("a_stopped_process_comes_back_with_its_threads", stopped_with_threads),
+    Scenario::new("an_image_goes_through_pipes", an_image_goes_through_pipes),
     Scenario::new("its_own_pipe_comes_back", its_own_pipe_comes_back),
     Scenario::new("unread_events_of_aio_come_back", unread_events_of_aio_come_back),
     Scenario::new("a_tree_comes_back_with_its_pipes", a_tree_comes_back_with_its_pipes),
@@ -187,6 +188,23 @@ fn a_process_comes_back_as_it_was(lab: &Lab) -> Verdict {
         expect("its file", log.stdout.as_str(), "1 one\n2 two\n3 four\n\n")?;
     }
     Ok(())
+}
+
+/// `-` is no file's name.
+fn an_image_goes_through_pipes(lab: &Lab) -> Verdict {
+    let script = "echo $$; read word; echo \"then $word.\"";
+    let mut run = Run::start(lab, &["run", "--", "sh", "-c", script])?;
+    refused(&lab.dunix(&["checkpoint", "--stop", &run.pid, "-"])?, 1, "--stop needs a file")?;
+    let taken = lab.command(&["checkpoint", &run.pid, "-"]).output().map_err(text)?;
+    let said = String::from_utf8_lossy(&taken.stderr);
+    expect(&said, said.ends_with("it goes on\n"), true)?;
+    expect("the first one", run.ask("this")?.as_str(), "then this.")?;
+    expect("its status", run.end()?, 0)?;
+    let Run { mut child, mut say, hear, .. } = Run::spawn(lab, &["restore", "-"])?;
+    say.write_all(&taken.stdout).map_err(text)?;
+    drop(say);
+    expect("from the image", std::io::read_to_string(hear).map_err(text)?.as_str(), "then .\n")?;
+    expect("its status", child.wait().map_err(text)?.code(), Some(0))
 }
 
 /// `--stop`: it ends without having run on, and comes back twice.

@@ -8,14 +8,16 @@ use crate::{
     },
     cli::RestoreArgs,
     commands::{
-        Failure, find_fabric, runtime,
+        Failure,
+        checkpoint::is_stream,
+        find_fabric, runtime,
         signals::{end_as, killed_by},
     },
 };
 use dunix_admin_api::{ClientFrame, DATA_BYTES_MAX, ExitStatus, Request, RestoreRequest};
 use rustix::process::{getegid, geteuid};
 use serde_bytes::ByteBuf;
-use std::process::ExitCode;
+use std::{os::fd::AsFd, process::ExitCode};
 use tokio::{fs::File, io::AsyncReadExt};
 
 /// Restores the process; the exit status is as a shell's.
@@ -28,7 +30,12 @@ pub fn restore(fabric: Option<&str>, args: &RestoreArgs) -> ExitCode {
 
 fn restore_in(fabric: &Fabric, args: &RestoreArgs) -> Result<ExitStatus, Failure> {
     let named = |message: String| dunix_failed(&format!("{}: {message}", args.file.display()));
-    let image = std::fs::File::open(&args.file).map_err(|error| named(error.to_string()))?;
+    let image = if is_stream(&args.file) {
+        std::io::stdin().as_fd().try_clone_to_owned().map(Into::into)
+    } else {
+        std::fs::File::open(&args.file)
+    };
+    let image = image.map_err(|error| named(error.to_string()))?;
     if image.metadata().is_ok_and(|image| image.is_dir()) {
         return Err(named("a directory is no image".to_owned()));
     }
