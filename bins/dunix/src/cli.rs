@@ -563,11 +563,7 @@ fn seconds(text: &str) -> Result<f64, String> {
 
 /// Bytes, with a binary unit or without.
 fn size(text: &str) -> Result<u64, String> {
-    let units = [("K", 10), ("M", 20), ("G", 30), ("T", 40)];
-    let unit = units.iter().find_map(|(unit, power)| Some((text.strip_suffix(unit)?, *power)));
-    let (digits, power) = unit.unwrap_or((text, 0));
-    let bytes = digits.parse::<u64>().ok().and_then(|count| count.checked_mul(1 << power));
-    match bytes {
+    match parse_size::Config::new().with_binary().parse_size(text).ok() {
         Some(bytes @ 4096..) => Ok(bytes),
         _ => Err("expected 4096 bytes or more, such as 512M or 2G".to_owned()),
     }
@@ -626,8 +622,9 @@ mod tests {
 
     #[test]
     fn sizes_have_binary_units() {
-        assert_eq!([size("4096"), size("2G")], [Ok(4096), Ok(2 << 30)]);
-        for wrong in ["", "M", "-1", "1.5G", "4095", "1K", "99999999999T", "1GB"] {
+        assert_eq!([size("4096"), size("1.5G")], [Ok(4096), Ok(3 << 29)]);
+        assert_eq!(["2G", "2g", "2GB", "2GiB"].map(size), [(); 4].map(|()| Ok(2 << 30)));
+        for wrong in ["", "M", "-1", "4095", "1K", "99999999999T", "2 cows"] {
             assert!(size(wrong).is_err(), "{wrong}");
         }
     }
