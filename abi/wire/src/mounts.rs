@@ -119,7 +119,7 @@ pub enum VolumeRefusal {
     NameTaken(String),
     #[error("{0:?} is no name for a volume: 1 to {most} of a-z, A-Z, 0-9, -, _ and ., which is not the first", most = NAME_BYTES_MAX)]
     BadName(String),
-    #[error("{0:?} is no path for a volume: it begins with / and has neither . nor ..")]
+    #[error("{0:?} is no path for a volume: name a directory below /, without . or ..")]
     BadPath(String),
     #[error("volume {name} is mounted at {path}")]
     Mounted { name: String, path: String },

@@ -200,7 +200,14 @@ impl Site for GuestMounts {
         self.processes.share_device(device, volume.id)?;
         if let Err(error) = self.among_guests(|| mount.attach(&path)) {
             self.processes.forget_volume(volume.id);
-            return Err(error);
+            if error.kind() != io::ErrorKind::NotFound {
+                return Err(error);
+            }
+            let how = format!(
+                "there is no directory; make it by: dunix run -C / mkdir -p {}",
+                path.display()
+            );
+            return Err(io::Error::new(error.kind(), how));
         }
         self.mounted().insert(volume.id, Mounted { path, id, way, _porch: porch });
         Ok(())

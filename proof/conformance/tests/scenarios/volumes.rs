@@ -625,11 +625,11 @@ fn volumes_are_refused_with_a_reason(lab: &Lab) -> Verdict {
         (&["mount", "two", "/mnt"], "there is no volume two; see `dunix volume ls`"),
         (
             &["mount", "one", "mnt"],
-            "\"mnt\" is no path for a volume: it begins with / and has neither . nor ..",
+            "\"mnt\" is no path for a volume: name a directory below /, without . or ..",
         ),
         (
             &["mount", "one", "/no/such"],
-            "cannot mount volume one: No such file or directory (os error 2)",
+            "cannot mount volume one: there is no directory; make it by: dunix run -C / mkdir -p /no/such",
         ),
         (
             &["mount", "one", "/etc/passwd"],
