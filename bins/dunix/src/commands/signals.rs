@@ -27,6 +27,9 @@ pub(crate) const SIGINT: u8 = 2;
 pub(crate) const SIGQUIT: u8 = 3;
 pub(crate) const SIGPIPE: u8 = 13;
 pub(crate) const SIGTERM: u8 = 15;
+pub(crate) const SIGCONT: u8 = 18;
+pub(crate) const SIGSTOP: u8 = 19;
+pub(crate) const SIGTSTP: u8 = 20;
 pub(crate) const SIGWINCH: u8 = 28;
 
 /// Catches these signals from now on. One that the caller ignores stays ignored (nohup(1)), but for SIGWINCH, which ends nobody.

@@ -13,7 +13,7 @@ use super::{
 use crate::admin::client::{ClientError, Connection, unexpected};
 use crate::commands::{
     EXIT_DUNIX,
-    signals::{self, SIGINT, SIGPIPE, SIGWINCH, catch, killed_by},
+    signals::{self, SIGCONT, SIGINT, SIGPIPE, SIGSTOP, SIGTSTP, SIGWINCH, catch, killed_by},
     table::printable,
 };
 use dunix_admin_api::{ClientFrame, ExitStatus, ServerFrame, Stream, WINDOW_BYTES};
@@ -29,9 +29,6 @@ use tokio::sync::mpsc;
 /// Frames that wait for the socket; their senders wait when it is full.
 const OUTGOING_FRAMES_MAX: usize = 16;
 
-const SIGCONT: u8 = 18;
-const SIGSTOP: u8 = 19;
-const SIGTSTP: u8 = 20;
 /// SIGHUP, SIGINT, SIGQUIT, SIGUSR1, SIGUSR2, SIGTERM.
 const FORWARDED: [u8; 6] = [1, 2, 3, 10, 12, 15];
 
@@ -47,9 +44,7 @@ impl Signals {
         dunix_linux::signal::set_mask(0)?;
         Ok(Signals(receiver))
     }
-}
 
-impl Signals {
     /// The next signal that ends this process while there is no program yet; none if none can come.
     pub(super) async fn next_fatal(&mut self) -> Option<u8> {
         loop {

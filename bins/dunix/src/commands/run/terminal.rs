@@ -14,11 +14,14 @@ use rustix::{
     },
 };
 use std::sync::{Mutex, MutexGuard, Once, PoisonError};
+use std::time::{Duration, Instant};
 
 const SIZE_DEFAULT: TerminalSize = TerminalSize { rows: 24, cols: 80 };
+/// A stop that comes later is no answer to ^Z.
+const STOPS_WITHIN: Duration = Duration::from_secs(5);
 
 static STATE: Mutex<State> =
-    Mutex::new(State { saved: None, is_lent: false, has_interrupt: false, has_suspend: false });
+    Mutex::new(State { saved: None, is_lent: false, has_interrupt: false, suspend_key: None });
 static PANIC_HOOK: Once = Once::new();
 
 struct State {
@@ -28,8 +31,8 @@ struct State {
     is_lent: bool,
     /// ^C has been typed while it was raw.
     has_interrupt: bool,
-    /// So has ^Z.
-    has_suspend: bool,
+    /// When ^Z was, last.
+    suspend_key: Option<Instant>,
 }
 
 /// Whether the program gets a terminal. A background job does not: it may not touch the caller's.
@@ -111,18 +114,20 @@ pub(super) fn resume() -> bool {
 
 /// Looks for keys that would have sent signals if the terminal were not raw.
 pub(super) fn note_keys(keys: &[u8]) {
-    let State { saved: Some(before), has_interrupt, has_suspend, .. } = &mut *state() else {
+    let State { saved: Some(before), has_interrupt, suspend_key, .. } = &mut *state() else {
         return;
     };
     if before.local_modes.contains(LocalModes::ISIG) {
         *has_interrupt |= keys.contains(&before.special_codes[SpecialCodeIndex::VINTR]);
-        *has_suspend |= keys.contains(&before.special_codes[SpecialCodeIndex::VSUSP]);
+        if keys.contains(&before.special_codes[SpecialCodeIndex::VSUSP]) {
+            *suspend_key = Some(Instant::now());
+        }
     }
 }
 
-/// Whether ^Z has been typed since that was last asked.
+/// Whether ^Z has just been typed, and since that was last asked.
 pub(super) fn take_suspend_key() -> bool {
-    std::mem::take(&mut state().has_suspend)
+    state().suspend_key.take().is_some_and(|typed| typed.elapsed() < STOPS_WITHIN)
 }
 
 /// Sends SIGINT now, if ^C was typed: the script that has called dunix is to end with the program.
