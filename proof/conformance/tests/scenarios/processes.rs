@@ -3,6 +3,18 @@
 use super::scripts::{same_everywhere, same_with};
 use dunix_conformance::{Lab, Scenario, Verdict};
 
+/// A script that has one of the guests' test programs as `./p`.
+macro_rules! with_program {
+    ($source:literal, $script:literal) => {
+        concat!(
+            "cat > p.c << 'END'\n",
+            include_str!(concat!("../../../../guest/programs/", $source)),
+            "\nEND\ncc -w -O1 -pthread -o p p.c -lrt || exit\n",
+            $script
+        )
+    };
+}
+
 pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("programs_list_the_fabric", programs_list_the_fabric),
     Scenario::new("programs_tell_of_their_node", programs_tell_of_their_node),
@@ -178,18 +190,12 @@ fn only_the_fabric_is_listed(lab: &Lab) -> Verdict {
 /// process_madvise(2), process_mrelease(2): of itself as on the host; of another as in a user namespace, and not if it is
 /// of another node.
 fn memory_is_advised_about(lab: &Lab) -> Verdict {
-    macro_rules! with_program {
-        ($script:literal) => {
-            concat!(
-                "cat > p.c << 'END'\n",
-                include_str!("../../../../guest/programs/advises.c"),
-                "\nEND\ncc -w -O1 -o p p.c || exit\n",
-                $script
-            )
-        };
-    }
-    same_everywhere(lab, with_program!("./p > shown; echo $?; sed '/^- a child/,$d' shown"))?;
-    const HERE: &str = with_program!("./p > shown; echo $?; sed '1,/^- a child/d' shown");
+    same_everywhere(
+        lab,
+        with_program!("advises.c", "./p > shown; echo $?; sed '/^- a child/,$d' shown"),
+    )?;
+    const HERE: &str =
+        with_program!("advises.c", "./p > shown; echo $?; sed '1,/^- a child/d' shown");
     let wanted = "0\ncold EPERM\npageout EPERM\nwillneed EPERM\nnothing EPERM\nunaligned EPERM\nunaligned first EPERM\n\
                 unmapped EPERM\nan advice that is none EINVAL\nflags EINVAL\nnowhere EFAULT\ntoo many EINVAL\n\
                 release EINVAL\nrelease with flags EINVAL\nloss EINVAL\nas a user EACCES\nits memory as it was\n\
@@ -199,6 +205,7 @@ fn memory_is_advised_about(lab: &Lab) -> Verdict {
         return Err(outcome.to_string());
     }
     const ELSEWHERE: &str = with_program!(
+        "advises.c",
         r#"children=$(jobs -p); for c in $children; do [ "$(grep ^Node: /proc/$c/status)" = "$here" ] || ./p $c; done | sort -u
 kill $children"#
     );
@@ -280,20 +287,10 @@ kill -- -$g"#;
 
 /// execve(2), vfork(2): else ^Z leaves a `make` waiting for its stopped child, and the shell for that.
 fn a_stop_waits_for_an_exec(lab: &Lab) -> Verdict {
-    let script = concat!(
-        "cat > h.c <<'END'\n",
-        include_str!("../../../../guest/programs/halted.c"),
-        "\nEND\ncc -w -O1 -pthread -o h h.c && timeout -s KILL 30 ./h"
-    );
-    same_with(lab, script, &["--local"])
+    same_with(lab, with_program!("halted.c", "timeout -s KILL 30 ./p"), &["--local"])
 }
 
 /// svipc(7), mq_notify(3): who made, changed and sent, also after its end. The objects are a node's, so all stay there.
 fn ipc_objects_name_processes(lab: &Lab) -> Verdict {
-    let script = concat!(
-        "cat > i.c <<'END'\n",
-        include_str!("../../../../guest/programs/ipc.c"),
-        "\nEND\ncc -w -O1 -o i i.c -lrt && ./i"
-    );
-    same_with(lab, script, &["--local"])
+    same_with(lab, with_program!("ipc.c", "./p"), &["--local"])
 }
