@@ -12,7 +12,7 @@ use dunix_linux::socket_options::avoid_pacing;
 use dunix_membership::Endpoint;
 use dunix_wire::{
     frame::{HEADER_BYTES, Header, Hello, Kind, Lane, PROTOCOL_VERSION},
-    joining::{self, JoinAnswer, JoinQuestion, NodePlace},
+    joining::{self, JoinAnswer, JoinQuestion, JoinRefusal, NodePlace},
 };
 use std::{
     io,
@@ -124,6 +124,27 @@ impl Way {
         Ok(tcp)
     }
 
+    /// Takes a connection; returns the member who has made it.
+    async fn prove(&self, tcp: TcpStream) -> Result<(u32, TlsStream<TcpStream>), ConnectError> {
+        tcp.set_nodelay(true)?;
+        let stream = tokio_rustls::TlsAcceptor::from(self.tls.server.clone()).accept(tcp).await?;
+        let member = tls::peer_of(stream.get_ref().1.peer_certificates()).ok_or_else(nameless)?;
+        Ok((member, stream))
+    }
+
+    /// Tells a caller that this node is not admitted, and so is none that he may look for.
+    pub(crate) async fn turn_away(&self, tcp: TcpStream) -> Result<(), ConnectError> {
+        let told = async {
+            let (_, mut stream) = self.prove(tcp).await?;
+            if hear(&mut stream).await?.0.kind == Kind::Join {
+                let answer = JoinAnswer::Refused(JoinRefusal::Stale);
+                say(&mut stream, Kind::Join, 0, &dunix_wire::encode(&answer)).await?;
+            }
+            Ok(stream.shutdown().await?)
+        };
+        timeout(HANDSHAKE_TIME_MAX, told).await.map_err(|_| ConnectError::Slow)?
+    }
+
     /// Asks whichever member listens there; returns its number and its answer.
     pub(crate) async fn ask(
         &self,
@@ -228,10 +249,7 @@ impl Greeter {
         tcp: TcpStream,
         from: SocketAddr,
     ) -> Result<Caller, ConnectError> {
-        tcp.set_nodelay(true)?;
-        let acceptor = tokio_rustls::TlsAcceptor::from(self.way.tls.server.clone());
-        let mut stream = acceptor.accept(tcp).await?;
-        let member = tls::peer_of(stream.get_ref().1.peer_certificates()).ok_or_else(nameless)?;
+        let (member, mut stream) = self.way.prove(tcp).await?;
         let address = match from {
             SocketAddr::V6(address) => *address.ip(),
             SocketAddr::V4(address) => address.ip().to_ipv6_mapped(),

@@ -21,13 +21,14 @@ use dunix_wire::{
 };
 use std::{
     collections::BTreeSet,
+    convert::Infallible,
     io,
     net::{IpAddr, Ipv6Addr, SocketAddr},
     sync::Arc,
     time::Duration,
 };
 use tokio::{
-    net::UdpSocket,
+    net::{TcpListener, UdpSocket},
     task::JoinSet,
     time::{Instant, sleep, sleep_until, timeout},
 };
@@ -69,7 +70,7 @@ const OTHERS_ON_LINK_WITHIN: Duration = Duration::from_secs(5);
 pub(crate) async fn admission(
     config: MeshConfig,
     way: Way,
-    beacons: Option<Arc<UdpSocket>>,
+    (listener, beacons): (&TcpListener, Option<Arc<UdpSocket>>),
     (instance, port): (u64, u16),
 ) -> Result<Admission, MeshError> {
     if !config.admits {
@@ -85,7 +86,12 @@ pub(crate) async fn admission(
             None => search.found().await?,
         }
     } else {
-        timeout(FABRIC_WITHIN, search.run()).await.unwrap_or_else(|_| {
+        let way = search.way.clone();
+        let admitted = tokio::select! {
+            admitted = timeout(FABRIC_WITHIN, search.run()) => admitted,
+            never = turn_away(listener, &way) => match never {},
+        };
+        admitted.unwrap_or_else(|_| {
             let last = obstacle.borrow().clone().unwrap_or_default();
             let minutes = FABRIC_WITHIN.as_secs() / 60;
             Err(MeshError::NotAdmitted(format!("not admitted within {minutes} minutes: {last}")))
@@ -93,6 +99,17 @@ pub(crate) async fn admission(
     };
     obstacle.send_replace(None);
     Ok(admission)
+}
+
+/// Answers callers while this node is not admitted. A founder that comes back would else wait for its former life, and it for that.
+async fn turn_away(listener: &TcpListener, way: &Way) -> Infallible {
+    loop {
+        match listener.accept().await {
+            // Who is not answered asks again.
+            Ok((tcp, _)) => drop(way.turn_away(tcp).await),
+            Err(_) => sleep(ASK_EVERY).await,
+        }
+    }
 }
 
 /// Why a member does not admit this node.
@@ -249,7 +266,10 @@ impl Search {
                 self.config.node,
                 self.add()
             )),
-            JoinRefusal::NoFounder | JoinRefusal::Stale => {
+            JoinRefusal::Stale => {
+                Obstacle::Passing("the node that is asked is not admitted either".to_owned())
+            }
+            JoinRefusal::NoFounder => {
                 Obstacle::Passing(format!("{}, which admits nodes, is away", self.founder))
             }
         }

@@ -285,10 +285,14 @@ async fn start_on(own: &Handle, mut config: MeshConfig) -> Result<Arc<Core>, Mes
         Network::Link(_) => None,
     };
     let (way, instance) = (Way { tls, scope, sockets }, random());
-    let asked = join::admission(config.clone(), way.clone(), beacons.clone(), (instance, port));
-    let admission = own.spawn(asked).await;
-    let admission =
-        admission.map_err(|error| MeshError::Host(format!("the mesh's threads: {error}")))??;
+    let (given, its_way, its_beacons) = (config.clone(), way.clone(), beacons.clone());
+    let asked = own.spawn(async move {
+        let admission =
+            join::admission(given, its_way, (&listener, its_beacons), (instance, port)).await;
+        admission.map(|admission| (admission, listener))
+    });
+    let (admission, listener) =
+        asked.await.map_err(|error| MeshError::Host(format!("the mesh's threads: {error}")))??;
     config.node = admission.node;
     let (founding, host) = (admission.founding, admission.host);
     let greeter = Greeter { config: config.clone(), way, instance, founding, port };

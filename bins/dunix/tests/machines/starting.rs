@@ -70,3 +70,25 @@ fn a_node_is_a_service() {
     assert_eq!(job.wait().expect("wait").code(), Some(128 + 15));
     one.end();
 }
+
+/// All machines are switched on again, and the one that had waited for the first is there earlier.
+#[test]
+fn the_first_node_does_not_wait_for_one_that_waits_for_it() {
+    let routes = Routes::new(2);
+    let keys = Keys::new("rebooted", 2);
+    let start = |node: u32, peer: &[&str], says: &str| {
+        let (file, space) = (keys.file(node), &routes.spaces()[node as usize - 1]);
+        let mut machine = Machine::start(space, &[&["node", file.as_str()], peer].concat());
+        machine.wait_until_says(says);
+        machine
+    };
+    let peer = ["--peer", "10.0.0.2"];
+    [start(1, &[], UP), start(2, &peer, UP)].into_iter().for_each(Machine::end);
+    let mut two = start(2, &peer, "n2 waits");
+    let one = start(1, &[], UP);
+    let log = one.dunix(&["logs", "--node", "n1"]);
+    assert!(!log.contains("n2 may wait"), "{log}");
+    two.wait_until_says(UP);
+    two.end();
+    one.end();
+}
