@@ -192,7 +192,8 @@ impl Search {
         loop {
             let Some(endpoint) = self.lookout.find_member().await else {
                 let fabric = &self.config.fabric;
-                self.tell(format!("no node of fabric {fabric} is heard on this link"));
+                let hint = "is the interface up, and have the others been given one, too?";
+                self.tell(format!("no node of fabric {fabric} is heard on this link; {hint}"));
                 continue;
             };
             let again = Instant::now() + ASK_EVERY;

@@ -48,6 +48,8 @@ impl Link {
         };
         plug().map_err(|error| match error {
             Errno::NODEV => LabError::Config(format!("there is no interface {interface}")),
+            Errno::INVAL => LabError::Config(format!("{interface} is no Ethernet interface; without --interface the node uses the machine's addresses")),
+            Errno::BUSY => LabError::Config(format!("{interface} is taken; if it is a port of a bridge or a bond, name that")),
             Errno::OPNOTSUPP => LabError::Step {
                 step: "plug the node in".into(),
                 source: io::Error::other("the kernel has no macvlan (CONFIG_MACVLAN)"),

@@ -434,6 +434,12 @@ fn bad_arguments_are_named() {
     };
     let absent = run(&[&keys.file(1), "--interface", "absent0"]);
     assert!(absent.contains("there is no interface absent0"), "{absent}");
+    let unfit = run(&[&keys.file(1), "--interface", "lo"]);
+    assert!(unfit.contains("lo is no Ethernet interface"), "{unfit}");
+    rig::ip(&["-n", &link.spaces[0], "link", "add", "bridge", "type", "bridge"]);
+    rig::ip(&["-n", &link.spaces[0], "link", "set", "port", "master", "bridge"]);
+    let taken = run(&[&keys.file(1), "--interface", "port"]);
+    assert!(taken.contains("if it is a port of a bridge or a bond, name that"), "{taken}");
     let none = run(&["/etc/passwd", "--interface", "lo"]);
     assert!(none.contains("no node's file"), "{none}");
     let lost = run(&[&keys.file(2)]);

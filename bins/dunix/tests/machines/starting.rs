@@ -56,7 +56,8 @@ fn a_node_is_a_service() {
     let arguments = ["node", &keys.file(2), "--interface", "port"];
     let variable = ("NOTIFY_SOCKET", path.to_str().expect("plain"));
     let two = Machine::start_with(&link.spaces[1], &arguments, variable);
-    assert_eq!(hear(), "STATUS=n2 waits: no node of fabric service is heard on this link\n");
+    let first = hear();
+    assert!(first.starts_with("STATUS=n2 waits: no node of fabric service is heard"), "{first}");
     let one = up(&link, &keys, 1);
     let ready = std::iter::repeat_with(hear).find(|told| !told.starts_with("STATUS=n2 waits"));
     assert_eq!(ready.as_deref(), Some("READY=1\nSTATUS=node n2 of fabric service is up at port\n"));
