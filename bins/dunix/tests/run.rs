@@ -105,7 +105,7 @@ fn a_directory_that_is_not_there_matters_only_if_asked_for() {
         said.starts_with(&format!("dunix: there is no {ABSENT} here; running in /tmp\n")),
         "{said}"
     );
-    assert!(said.ends_with("a volume shows it: dunix help volume\n"), "{said}");
+    assert!(said.ends_with("dunix volume create NAME --path . --mount\n"), "{said}");
     assert_eq!(code(&fabric, &["--cwd", ABSENT, "pwd"]), Some(125));
 }
 

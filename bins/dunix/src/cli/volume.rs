@@ -19,12 +19,12 @@ Examples:
   dunix volume create data --node n2 --path /srv/data    in a lab: as node n2 would
   dunix volume create scratch --size 2G --node n3        in the memory of n3
   dunix volume create notes --9p /run/notes.sock         files of a server
-  dunix run mkdir /data && dunix volume mount data /data
+  dunix volume mount --mkdir data /data
   dunix volume ls                                        absent: its node does not serve it now
   dunix volume umount data && dunix volume rm data
 
 To work in this directory, though it is private, and to have the results there:
-  dunix volume create here --path . && dunix run -C / mkdir -p $PWD && dunix volume mount here $PWD")]
+  dunix volume create here --path . --mount")]
 pub struct VolumeArgs {
     #[command(subcommand)]
     pub command: VolumeCommand,
@@ -44,7 +44,7 @@ pub enum VolumeCommand {
     Enter(VolumeEnterArgs),
 }
 
-/// Make a volume; `dunix volume mount` shows it to programs
+/// Make a volume; --mount or `dunix volume mount` shows it to programs
 ///
 /// With --path it is a directory of the machine where this command runs, whose root decides that: nothing outside of it can be
 /// reached. Its files are changed for good. Owners have the same numbers in the fabric as on the disk, up to 65535; the fabric's root
@@ -66,9 +66,10 @@ pub enum VolumeCommand {
 #[command(after_long_help = "\
 Examples:
   dunix volume create data --path /srv/data
+  dunix volume create here --path . --mount                  programs find it where it is on this machine
   dunix volume create src --cow --path /srv/src              stays as it is
   dunix volume create data --shared --path /mnt/ceph/data    on each machine that has it
-  dunix volume create scratch --size 512M --node n2
+  dunix volume create scratch --size 512M --node n2 --mount=/scratch
   diod --no-auth --listen 127.0.0.1:5640 --export /srv/notes
   dunix volume create notes --9p 127.0.0.1:5640 --export /srv/notes
 A server that runs in the fabric is reached through a port of this machine:
@@ -104,6 +105,9 @@ pub struct VolumeCreateArgs {
     /// The node that has and serves it (a name or number of `dunix nodes`) [default: the one that answers]
     #[arg(long, short = 'n', value_name = "NODE")]
     pub node: Option<String>,
+    /// Mount it, too, as `dunix volume mount --mkdir` does [default: at the path that its directory has on this machine]
+    #[arg(long, value_name = "PATH", require_equals = true)]
+    pub mount: Option<Option<String>>,
 }
 
 /// Mount a volume at the same path on all nodes
@@ -112,12 +116,15 @@ pub struct VolumeCreateArgs {
 #[derive(Debug, Args)]
 #[command(after_long_help = "\
 Example:
-  dunix run mkdir -p /data && dunix volume mount data /data")]
+  dunix volume mount --mkdir data /data")]
 pub struct VolumeMountArgs {
     /// The volume
     pub name: String,
     /// A directory of the fabric
     pub path: String,
+    /// Make that directory if it is missing, and those above it
+    #[arg(long)]
+    pub mkdir: bool,
 }
 
 /// Run a program that has the files of a 9P server at a directory, which nobody else sees

@@ -21,7 +21,8 @@ use std::{
         fd::{AsFd, OwnedFd},
         unix::{fs::MetadataExt, net::UnixStream},
     },
-    path::Path,
+    path::{Path, PathBuf},
+    process::{Command, Stdio},
 };
 
 /// Runs one of the commands.
@@ -30,10 +31,13 @@ pub fn run(fabric: Option<&str>, args: &VolumeArgs) -> Result<(), Failure> {
     let request = match &args.command {
         VolumeCommand::Fsck(args) => return check::run(fabric, args),
         VolumeCommand::Enter(args) => return enter::run(args),
-        VolumeCommand::Create(args) => return create(running()?, args),
+        VolumeCommand::Create(args) => return create_and_mount(&running()?, args),
         VolumeCommand::Ls(args) => return runtime()?.block_on(list(&running()?, &args.list)),
         VolumeCommand::Status(args) => return runtime()?.block_on(status(&running()?, args)),
         VolumeCommand::Mount(args) => {
+            if args.mkdir {
+                make_directory(&running()?, &args.path)?;
+            }
             VolumeRequest::Mount { name: args.name.clone(), path: args.path.clone() }
         }
         VolumeCommand::Umount(args) => VolumeRequest::Unmount { name: args.name.clone() },
@@ -44,6 +48,48 @@ pub fn run(fabric: Option<&str>, args: &VolumeArgs) -> Result<(), Failure> {
     };
     runtime()?.block_on(client::volumes(&running()?, request))?;
     Ok(())
+}
+
+fn create_and_mount(fabric: &Fabric, args: &VolumeCreateArgs) -> Result<(), Failure> {
+    let path = match (&args.mount, &args.path) {
+        (None, _) => return create(fabric.clone(), args),
+        (Some(Some(path)), _) => path.clone(),
+        (Some(None), Some(own)) => resolved(own)?,
+        (Some(None), None) => return Err(Failure::failed("where? Say --mount=PATH")),
+    };
+    create(fabric.clone(), args)?;
+    let name = &args.name;
+    let mount = || {
+        let volumes = runtime()?.block_on(client::volumes(fabric, VolumeRequest::List))?;
+        // A shared one, by the same command on another machine.
+        if volumes.iter().any(|it| it.name == *name && it.mounted_at.as_ref() == Some(&path)) {
+            return Ok(());
+        }
+        make_directory(fabric, &path)?;
+        let request = VolumeRequest::Mount { name: name.clone(), path: path.clone() };
+        Ok(runtime()?.block_on(client::volumes(fabric, request)).map(drop)?)
+    };
+    mount().map_err(|Failure { message, status }| Failure {
+        message: format!("volume {name} is made, but not mounted: {message}"),
+        status,
+    })
+}
+
+/// Has mkdir(1) make a directory of the fabric, and say what is wrong. A relative path is left to be refused by the mount.
+fn make_directory(fabric: &Fabric, path: &str) -> Result<(), Failure> {
+    if !path.starts_with('/') {
+        return Ok(());
+    }
+    let mut run = Command::new(std::env::current_exe()?);
+    run.args(["--fabric", &fabric.name, "run", "--local", "-C", "/", "mkdir", "-p", path]);
+    let is_made = run.stdin(Stdio::null()).status()?.success();
+    if is_made { Ok(()) } else { Err(Failure::failed(format!("there is no directory {path}"))) }
+}
+
+/// The path of a directory of this machine, without links.
+fn resolved(path: &Path) -> Result<String, Failure> {
+    let path = path.canonicalize().map_err(|error| failed(path, &error.to_string()))?;
+    Ok(path.to_str().ok_or_else(|| failed(&path, "not a name in UTF-8"))?.to_owned())
 }
 
 fn create(mut fabric: Fabric, args: &VolumeCreateArgs) -> Result<(), Failure> {
@@ -62,8 +108,8 @@ fn create(mut fabric: Fabric, args: &VolumeCreateArgs) -> Result<(), Failure> {
         runtime()?.block_on(client::volumes(&fabric, request))?;
         return Ok(());
     };
-    let path = path.canonicalize().map_err(|error| failed(path, &error.to_string()))?;
-    let shown = path.to_str().ok_or_else(|| failed(&path, "not a name in UTF-8"))?.to_owned();
+    let shown = resolved(path)?;
+    let path = PathBuf::from(&shown);
     let node = runtime()?.block_on(node_here(&mut fabric, args.node.as_deref()))?;
     if !args.cow {
         let volumes = runtime()?.block_on(client::volumes(&fabric, VolumeRequest::List))?;

@@ -203,10 +203,7 @@ impl Site for GuestMounts {
             if error.kind() != io::ErrorKind::NotFound {
                 return Err(error);
             }
-            let how = format!(
-                "there is no directory; make it by: dunix run -C / mkdir -p {}",
-                path.display()
-            );
+            let how = "there is no such directory; dunix volume mount --mkdir makes it";
             return Err(io::Error::new(error.kind(), how));
         }
         self.mounted().insert(volume.id, Mounted { path, id, way, _porch: porch });

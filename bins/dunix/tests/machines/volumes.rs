@@ -519,3 +519,20 @@ fn a_machine_shares_what_its_root_has_said() {
         "{said}"
     );
 }
+
+/// What `dunix run` advises where the fabric lacks the caller's directory.
+#[test]
+fn one_command_shows_a_directory_of_another_machine() {
+    let link = Link::new(2);
+    let keys = Keys::new("project", 2);
+    let [one, two] = [1, 2].map(|node| crate::up(&link, &keys, node));
+    let project = disk(&link.spaces[1]).join("srv/my/project");
+    std::fs::create_dir_all(&project).expect("made");
+    let build = ["run", "--node", "n1", "-C", "/srv/my/project", "touch", "result"];
+    assert_eq!(two.command(&build).status().expect("nsenter runs").code(), Some(125));
+    two.dunix(&["volume", "create", "project", "--path", "/srv/my/project/.", "--mount"]);
+    two.dunix(&build);
+    assert!(project.join("result").exists());
+    two.end();
+    one.end();
+}

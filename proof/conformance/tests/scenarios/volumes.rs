@@ -629,13 +629,15 @@ fn volumes_are_refused_with_a_reason(lab: &Lab) -> Verdict {
         ),
         (
             &["mount", "one", "/no/such"],
-            "cannot mount volume one: there is no directory; make it by: dunix run -C / mkdir -p /no/such",
+            "cannot mount volume one: there is no such directory; dunix volume mount --mkdir makes it",
         ),
         (
             &["mount", "one", "/etc/passwd"],
             "cannot mount volume one: Not a directory (os error 20)",
         ),
+        (&["mount", "--mkdir", "one", "/etc/passwd/below"], "there is no directory"),
         (&["umount", "one"], "volume one is not mounted"),
+        (&["create", "x", "--size", "1M", "--mount"], "--mount=PATH"),
         (&["create", "x", "--path", "/etc/passwd"], "Not a directory"),
         (&["create", "x", "--size", "1M", "--node", "n9"], "no node n9; there are n1, n2, n3"),
     ] {
