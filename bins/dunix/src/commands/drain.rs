@@ -1,7 +1,7 @@
 //! `dunix drain`: a node whose machine is to be switched off gives its processes and shared volumes to the others.
 
 use super::{
-    Failure,
+    Failure, away,
     moving_tree::{How, move_all},
     nodes::find,
     table,
@@ -26,6 +26,14 @@ const LATE_MAX: u32 = 10;
 
 /// Empties the node, or lets it take programs again.
 pub async fn run(fabric: &Fabric, args: &DrainArgs) -> Result<(), Failure> {
+    tokio::select! {
+        done = drain(fabric, args) => done,
+        // Perhaps all machines are being switched off.
+        words = away::for_long(fabric) => Err(Failure::failed(format!("{words}: nothing can move"))),
+    }
+}
+
+async fn drain(fabric: &Fabric, args: &DrainArgs) -> Result<(), Failure> {
     let mut stdout = std::io::stdout();
     let meant = match &args.node {
         Some(node) => node.clone(),

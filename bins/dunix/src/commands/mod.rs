@@ -10,6 +10,7 @@ macro_rules! say {
     }};
 }
 
+mod away;
 pub mod checkpoint;
 pub mod drain;
 pub mod events;
@@ -43,6 +44,7 @@ use crate::{
     },
     cli::{Cli, Command},
 };
+use away::patiently;
 use dunix_admin_api::{AdminError, ErrorKind};
 use std::{ffi::OsStr, future::Future, process::ExitCode};
 
@@ -78,9 +80,9 @@ pub fn dispatch(cli: Cli) -> ExitCode {
         Command::Metrics(args) => {
             with_fabric(fabric, async |fabric| metrics::run(&fabric, &args).await)
         }
-        Command::Move(args) => {
-            with_fabric(fabric, async |fabric| moving::run(&fabric, &args).await)
-        }
+        Command::Move(args) => with_fabric(fabric, async |fabric| {
+            patiently(&fabric, moving::run(&fabric, &args)).await
+        }),
         Command::Drain(args) => {
             with_fabric(fabric, async |fabric| drain::run(&fabric, &args).await)
         }
@@ -97,10 +99,10 @@ pub fn dispatch(cli: Cli) -> ExitCode {
             with_fabric(fabric, async |fabric| expose::run(&fabric, &args).await)
         }
         Command::Limit(args) => {
-            with_fabric(fabric, async |fabric| limit::run(&fabric, &args).await)
+            with_fabric(fabric, async |fabric| patiently(&fabric, limit::run(&fabric, &args)).await)
         }
         Command::Quota(args) => {
-            with_fabric(fabric, async |fabric| quota::run(&fabric, &args).await)
+            with_fabric(fabric, async |fabric| patiently(&fabric, quota::run(&fabric, &args)).await)
         }
         Command::Volume(args) => volume::run(fabric, &args),
         Command::Kill(args) => kill::run(fabric, &args),

@@ -4,7 +4,7 @@ mod check;
 mod enter;
 
 use super::{
-    Failure, find_fabric, nodes, runtime,
+    Failure, away, find_fabric, nodes, runtime,
     table::{self, Align, Table},
 };
 use crate::{
@@ -32,8 +32,14 @@ pub fn run(fabric: Option<&str>, args: &VolumeArgs) -> Result<(), Failure> {
         VolumeCommand::Fsck(args) => return check::run(fabric, args),
         VolumeCommand::Enter(args) => return enter::run(args),
         VolumeCommand::Create(args) => return create_and_mount(&running()?, args),
-        VolumeCommand::Ls(args) => return runtime()?.block_on(list(&running()?, &args.list)),
-        VolumeCommand::Status(args) => return runtime()?.block_on(status(&running()?, args)),
+        VolumeCommand::Ls(args) => {
+            let fabric = &running()?;
+            return wait(fabric, list(fabric, &args.list));
+        }
+        VolumeCommand::Status(args) => {
+            let fabric = &running()?;
+            return wait(fabric, status(fabric, args));
+        }
         VolumeCommand::Mount(args) => {
             if args.mkdir {
                 make_directory(&running()?, &args.path)?;
@@ -46,8 +52,19 @@ pub fn run(fabric: Option<&str>, args: &VolumeArgs) -> Result<(), Failure> {
             VolumeRequest::Move { name: args.name.clone(), node: args.node.clone() }
         }
     };
-    runtime()?.block_on(client::volumes(&running()?, request))?;
-    Ok(())
+    ask(&running()?, request).map(drop)
+}
+
+/// Waits for a request, on a runtime that ends with it.
+fn wait<T>(
+    fabric: &Fabric,
+    request: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
+    runtime()?.block_on(away::patiently(fabric, request))
+}
+
+fn ask(fabric: &Fabric, request: VolumeRequest) -> Result<Vec<VolumeInfo>, Failure> {
+    wait(fabric, async { Ok(client::volumes(fabric, request).await?) })
 }
 
 fn create_and_mount(fabric: &Fabric, args: &VolumeCreateArgs) -> Result<(), Failure> {
@@ -60,14 +77,14 @@ fn create_and_mount(fabric: &Fabric, args: &VolumeCreateArgs) -> Result<(), Fail
     create(fabric.clone(), args)?;
     let name = &args.name;
     let mount = || {
-        let volumes = runtime()?.block_on(client::volumes(fabric, VolumeRequest::List))?;
+        let volumes = ask(fabric, VolumeRequest::List)?;
         // A shared one, by the same command on another machine.
         if volumes.iter().any(|it| it.name == *name && it.mounted_at.as_ref() == Some(&path)) {
             return Ok(());
         }
         make_directory(fabric, &path)?;
         let request = VolumeRequest::Mount { name: name.clone(), path: path.clone() };
-        Ok(runtime()?.block_on(client::volumes(fabric, request)).map(drop)?)
+        ask(fabric, request).map(drop)
     };
     mount().map_err(|Failure { message, status }| Failure {
         message: format!("volume {name} is made, but not mounted: {message}"),
@@ -97,22 +114,19 @@ fn create(mut fabric: Fabric, args: &VolumeCreateArgs) -> Result<(), Failure> {
     if let Some(address) = &args.server {
         let connection = connect(address)?;
         let source = VolumeSource::Server { address: address.clone(), export: args.export.clone() };
-        return runtime()?.block_on(async {
-            node_here(&mut fabric, args.node.as_deref()).await?;
-            Ok(client::share(&fabric, name, source, connection.as_fd()).await?)
-        });
+        runtime()?.block_on(node_here(&mut fabric, args.node.as_deref()))?;
+        return share(&fabric, name, source, &connection);
     }
     let Some(path) = &args.path else {
         let (node, bytes) = (args.node.clone(), args.size.unwrap_or_default());
         let request = VolumeRequest::CreateMemory { name, node, bytes };
-        runtime()?.block_on(client::volumes(&fabric, request))?;
-        return Ok(());
+        return ask(&fabric, request).map(drop);
     };
     let shown = resolved(path)?;
     let path = PathBuf::from(&shown);
     let node = runtime()?.block_on(node_here(&mut fabric, args.node.as_deref()))?;
     if !args.cow {
-        let volumes = runtime()?.block_on(client::volumes(&fabric, VolumeRequest::List))?;
+        let volumes = ask(&fabric, VolumeRequest::List)?;
         check_apart(&volumes, node, &name, &path)?;
     } else if path.metadata().is_ok_and(|it| it.is_dir() && it.mode() & 0o001 == 0) {
         return Err(failed(&path, "not all users may enter it, so --cow would show nothing"));
@@ -125,10 +139,19 @@ fn create(mut fabric: Fabric, args: &VolumeCreateArgs) -> Result<(), Failure> {
     // Between two runtimes, while this process has one thread.
     let directory = dunix_lab::open_for_node(node.member(), &path, sharing);
     let directory = directory.map_err(|error| Failure::failed(error.to_string()))?;
-    runtime()?.block_on(client::share(&fabric, name, source, directory.as_fd()))?;
+    share(&fabric, name, source, &directory)?;
     dunix_lab::share_lastingly(&fabric.name, &args.name, &path, sharing).map_err(|error| {
         Failure::failed(format!("the volume is there until the node ends, no longer: {error}"))
     })
+}
+
+fn share(
+    fabric: &Fabric,
+    name: String,
+    source: VolumeSource,
+    shared: &OwnedFd,
+) -> Result<(), Failure> {
+    wait(fabric, async { Ok(client::share(fabric, name, source, shared.as_fd()).await?) })
 }
 
 /// Refuses a directory that has files in common with another volume of its node: neither would hear of the other's changes.

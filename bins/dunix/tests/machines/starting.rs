@@ -1,8 +1,9 @@
-//! A node that cannot take part yet says why, to who has started it and to who asks it.
+//! Nodes that start and end with their machines: who has to wait is told for what.
 
 use crate::rig::{Keys, Link, Machine, Routes};
-use crate::{UP, nodes_of, start, up};
+use crate::{UP, line_of, nodes_of, start, up};
 use std::os::unix::net::UnixDatagram;
+use std::process::Stdio;
 use std::time::Duration;
 
 #[test]
@@ -92,4 +93,27 @@ fn the_first_node_does_not_wait_for_one_that_waits_for_it() {
     two.wait_until_says(UP);
     two.end();
     one.end();
+}
+
+/// When all machines are shut down, the first one may be the quickest.
+#[test]
+fn commands_say_that_the_first_node_is_away() {
+    const AWAY: &str = "n1, which has the fabric's files, is away";
+    let link = Link::new(3);
+    let keys = Keys::new("away", 3);
+    let [one, two, three] = [1, 2, 3].map(|node| up(&link, &keys, node));
+    one.end();
+    let drain = two.command(&["drain"]).stderr(Stdio::piped()).spawn().expect("nsenter runs");
+    for command in [&["volume", "ls"][..], &["quota"], &["limit"]] {
+        let mut waits = two.command(command).stderr(Stdio::piped()).spawn().expect("nsenter runs");
+        let said = line_of(waits.stderr.as_mut());
+        assert!(said.contains(AWAY), "{command:?}: {said}");
+        waits.kill().expect("a child");
+        waits.wait().expect("wait");
+    }
+    let drained = drain.wait_with_output().expect("wait");
+    let said = String::from_utf8_lossy(&drained.stderr);
+    assert!(drained.status.code() == Some(1) && said.contains(AWAY), "{drained:?}");
+    two.end();
+    three.end();
 }

@@ -19,20 +19,18 @@ mod terminal;
 pub use restore::restore;
 
 use super::{
-    EXIT_DUNIX, EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND, Failure, find_fabric, runtime, signals::end_as,
+    EXIT_DUNIX, EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND, Failure, away, find_fabric, runtime,
+    signals::end_as,
 };
 use crate::{
     admin::{
-        client::{self, ClientError, Connection},
+        client::{ClientError, Connection},
         discovery::Fabric,
     },
     cli::RunArgs,
 };
-use dunix_admin_api::{ErrorKind, ExitStatus, NodeInfo, NodeState, Request, RunRequest};
-use std::{ffi::OsStr, os::unix::ffi::OsStrExt, path::Path, process::ExitCode, time::Duration};
-
-/// How long a program may take to start before anything is said.
-const STARTS_WITHIN: Duration = Duration::from_secs(1);
+use dunix_admin_api::{ErrorKind, ExitStatus, Request, RunRequest};
+use std::{ffi::OsStr, os::unix::ffi::OsStrExt, path::Path, process::ExitCode};
 
 /// Runs the program; the exit status is as a shell's.
 pub fn run(fabric: Option<&str>, args: &RunArgs) -> ExitCode {
@@ -93,17 +91,7 @@ async fn ask(
 ) -> Result<ExitStatus, ClientError> {
     let with_terminal = request.terminal.is_some();
     let connection = Connection::open(fabric, Request::Run(Box::new(request))).await?;
-    relay::relay(connection, signals, with_terminal, tell_of_rest(fabric)).await
-}
-
-/// Says after a while if the program may not start because the node is away that has its file.
-async fn tell_of_rest(fabric: &Fabric) {
-    tokio::time::sleep(STARTS_WITHIN).await;
-    let nodes = client::nodes(fabric).await.unwrap_or_default();
-    let is_awaited = |node: &&NodeInfo| node.tree_authority && node.state == NodeState::Down;
-    if let Some(node) = nodes.iter().find(is_awaited) {
-        say!("dunix: {}, which has the fabric's files, is away; waiting for it", node.name);
-    }
+    relay::relay(connection, signals, with_terminal, away::tell(fabric)).await
 }
 
 fn failure(error: ClientError) -> Failure {

@@ -8,7 +8,7 @@ use crate::{
     },
     cli::RestoreArgs,
     commands::{
-        Failure,
+        Failure, away,
         checkpoint::is_stream,
         find_fabric, runtime,
         signals::{end_as, killed_by},
@@ -63,7 +63,7 @@ fn restore_in(fabric: &Fabric, args: &RestoreArgs) -> Result<ExitStatus, Failure
             let _ =
                 client::send(&mut connection.output, &ClientFrame::Resize(terminal::size())).await;
         }
-        relay::relay(connection, &mut signals, with_terminal, super::tell_of_rest(fabric)).await
+        relay::relay(connection, &mut signals, with_terminal, away::tell(fabric)).await
     });
     // The readers of the image and of standard input may be blocked for ever: they are left to the process's exit.
     runtime.shutdown_background();
