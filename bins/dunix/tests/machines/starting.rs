@@ -32,9 +32,9 @@ fn a_node_says_where_nobody_answers() {
 #[test]
 fn a_node_says_that_it_is_alone_on_its_link() {
     let link = Link::new(2);
-    let keys = Keys::new("unheard", 2);
+    let keys = Keys::new("solitary", 2);
     let mut two = start(&link, &keys, 2);
-    two.wait_until_says("n2 waits: no node of fabric unheard is heard on this link");
+    two.wait_until_says("n2 waits: no node of fabric solitary is heard on this link");
     let one = up(&link, &keys, 1);
     two.wait_until_says(UP);
     two.end();
