@@ -82,7 +82,7 @@ impl Mesh {
     /// # Errors
     /// [`MeshError::Unmet`]: one of them stays.
     pub async fn all_met(&self) -> Result<(), MeshError> {
-        all_met(&self.core).await
+        meet::all_met(&self.core).await
     }
 
     /// Leaves the mesh: peers see this node go down at once, handlers hear nothing any more. A peer that does not answer is waited for a second.
@@ -308,7 +308,7 @@ async fn start_on(own: &Handle, mut config: MeshConfig) -> Result<Arc<Core>, Mes
     *core.task.lock().expect("no panic under this lock") = Some(task);
     tokio::select! {
         biased;
-        met = all_met(&core) => {
+        met = meet::all_met(&core) => {
             // The host, while it answers, passes on the founder's word that the others are dead.
             let has_host = host.is_some_and(|host| !core.unmet_nodes().contains(&host.node));
             if !has_host || !core.is_founder() {
@@ -329,17 +329,6 @@ async fn host_gone(core: &Core, host: Option<NodePlace>) -> NodeId {
     // The sender lives as long as the core.
     let _ = core.news.subscribe().wait_for(|()| core.has_closed(node)).await;
     node
-}
-
-/// Waits until this node is linked with all that were there when it came.
-async fn all_met(core: &Core) -> Result<(), MeshError> {
-    let mut unmet = core.unmet.subscribe();
-    let met = timeout(meet::LINKED_WITHIN, unmet.wait_for(Option::is_none)).await;
-    if met.is_ok() {
-        return Ok(());
-    }
-    let missing = core.unmet.borrow();
-    Err(MeshError::Unmet(missing.as_deref().and_then(meet::lack_of).unwrap_or_default()))
 }
 
 /// A call whose answer is awaited.
