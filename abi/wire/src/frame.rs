@@ -28,7 +28,7 @@ pub const STREAM_WINDOW_BYTES: u64 = 1 << 20;
 /// Greatest bytes of an encoded [`Hello`].
 pub const HELLO_BYTES_MAX: usize = 512;
 /// Greatest bytes of an encoded question or answer of [`joining`](crate::joining).
-pub const JOIN_BYTES_MAX: usize = 64 << 10;
+pub const JOIN_BYTES_MAX: usize = 128 << 10;
 /// Greatest bytes of the name of a fabric or node.
 pub const NAME_BYTES_MAX: usize = 64;
 

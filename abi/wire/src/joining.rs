@@ -14,8 +14,8 @@ use core::net::Ipv6Addr;
 use dunix_ids::NodeId;
 use serde::{Deserialize, Serialize};
 
-/// Most nodes of one [`JoinAnswer::Linked`].
-pub const LINKED_MAX: usize = 2048;
+/// Most nodes of one [`JoinAnswer::Linked`]: all members, as who is left out is never met.
+pub const LINKED_MAX: usize = NodeId::MEMBER_MAX as usize + 1;
 /// How far the clocks of two nodes may be apart, seconds: processes that move keep their time.
 pub const CLOCKS_APART_MAX_S: u64 = 10;
 
@@ -122,8 +122,11 @@ mod tests {
 
     #[test]
     fn the_longest_answer_fits_into_a_frame() {
-        let place =
-            NodePlace { node: NodeId(u32::MAX), address: Ipv6Addr::from([255; 16]), port: 9 };
+        let place = NodePlace {
+            node: NodeId(u32::MAX),
+            address: Ipv6Addr::from([255; 16]),
+            port: u16::MAX,
+        };
         let longest = JoinAnswer::Linked([place; LINKED_MAX].to_vec());
         let body = encode(&longest);
         assert!(body.len() <= JOIN_BYTES_MAX, "{} bytes", body.len());
