@@ -1,6 +1,7 @@
 //! The commands for fabrics of several machines.
 
-use clap::Args;
+use clap::{Args, builder::RangedI64ValueParser};
+use dunix_ids::NodeId;
 use dunix_transport::invitation::Token;
 use ipnet::IpNet;
 use std::{net::IpAddr, path::PathBuf};
@@ -21,11 +22,11 @@ pub struct InitArgs {
     #[arg(value_name = "NAME")]
     pub name: String,
     /// Begin a fabric with so many nodes; more can be added later
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=64))]
+    #[arg(long, value_name = "N", value_parser = members())]
     #[arg(required_unless_present = "add", conflicts_with = "add")]
     pub nodes: Option<u32>,
     /// Make files for so many further nodes of the fabric whose ca.json is in the directory
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=64))]
+    #[arg(long, value_name = "N", value_parser = members())]
     pub add: Option<u32>,
     /// Place every exec, and forked workers, on the next node in turn
     #[arg(long, conflicts_with = "add")]
@@ -36,6 +37,11 @@ pub struct InitArgs {
     /// Directory to write to; made if missing
     #[arg(long, value_name = "DIR", default_value = ".")]
     pub dir: PathBuf,
+}
+
+/// Reads how many members there are to be.
+fn members() -> RangedI64ValueParser<u32> {
+    clap::value_parser!(u32).range(1..=i64::from(NodeId::MEMBER_MAX))
 }
 
 /// Let this machine be a node of a fabric

@@ -23,6 +23,8 @@ use std::time::{Duration, Instant};
 
 /// The port of machines whose nodes are not on one link.
 const PORT: u16 = 4747;
+/// More nodes are only counted in a message.
+const NAMED_MAX: usize = 8;
 
 /// Runs until the node ends.
 pub fn run(args: &NodeArgs) -> ExitCode {
@@ -161,9 +163,13 @@ fn rest(node: &NodeHandle) {
         Ok(others) if others.is_empty() => {}
         Ok(others) => {
             let names: Vec<&str> = others.iter().map(|node| node.name.as_str()).collect();
-            say!(
-                "what runs on {} needs this node's files, and waits for half an hour until it is back",
+            let who = if names.len() > NAMED_MAX {
+                format!("{} nodes", names.len())
+            } else {
                 names.join(", ")
+            };
+            say!(
+                "what runs on {who} needs this node's files, and waits for half an hour until it is back"
             );
         }
         Err(error) => {

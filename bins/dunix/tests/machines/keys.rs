@@ -47,3 +47,12 @@ fn nothing_is_overwritten_and_errors_say_what_to_do() {
     let output = init("once", &empty, &["--add", "1"]);
     assert!(String::from_utf8_lossy(&output.stderr).contains("empty: No such file"));
 }
+
+#[test]
+fn a_fabric_may_have_more_members_than_a_lab() {
+    let keys = Keys::new("many", 100);
+    assert!(fs::exists(keys.file(100)).expect("readable"));
+    let output = init("many", &keys.directory, &["--add", "4000"]);
+    assert!(String::from_utf8_lossy(&output.stderr).contains("4095 members at most"), "{output:?}");
+    assert_eq!(keys.init(&["--add", "1"]), format!("{}\n", keys.file(101)), "no number is lost");
+}
