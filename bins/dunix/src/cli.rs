@@ -451,7 +451,7 @@ pub struct CheckpointArgs {
     /// PID of the fabric, as `dunix ps` shows it
     #[arg(value_parser = pid)]
     pub pid: Pid,
-    /// Where to write the image; - is standard output, but not with --stop
+    /// Where to write the image; - is standard output, but not with --stop. Keep what you make of that from others
     pub file: PathBuf,
     /// Print JSON
     #[arg(long)]
