@@ -225,3 +225,15 @@ fn a_lost_client_hangs_the_program_up() {
         std::thread::yield_now();
     }
 }
+
+#[test]
+fn a_descriptor_that_stays_behind_is_told() {
+    let fabric = Fabric::start("behind");
+    let script = "\"$0\" run true /dev/fd/1 /dev/fd/77 && \"$0\" run true /dev/fd/7 7< /dev/null";
+    let mut shell = std::process::Command::new("sh");
+    shell.args(["-c", script, env!("CARGO_BIN_EXE_dunix")]).env("DUNIX_RUN_DIR", &fabric.run_dir);
+    let output = shell.env_remove("DUNIX_FABRIC").output().unwrap();
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && said.lines().count() == 1, "{said}");
+    assert!(said.starts_with("dunix: /dev/fd/7 will not be there"), "{said}");
+}

@@ -48,6 +48,10 @@ fn run_in(fabric: &Fabric, args: &RunArgs) -> Result<ExitStatus, Failure> {
     if fabric.is_ours() {
         return Err(inside::run(fabric, request, args.cwd.as_deref()));
     }
+    if let Some(path) = request::lost_descriptor(args) {
+        let how = "let a shell of the fabric open it: dunix run bash -c '...'";
+        say!("dunix: {path} will not be there, as only the standard streams go along; {how}");
+    }
     let runtime = runtime().map_err(|error| dunix_failed(&error.to_string()))?;
     let outcome = runtime.block_on(async {
         // Signals are listened to first: none may fall between the request and the relay.

@@ -66,6 +66,16 @@ pub(super) fn closed_part(directory: &Path) -> Option<&Path> {
     directory.ancestors().skip(1).filter(is_closed).last()
 }
 
+/// An argument that names a further descriptor of the caller's, as a shell's `<(...)` does.
+pub(super) fn lost_descriptor(args: &RunArgs) -> Option<&str> {
+    let is_it = |path: &&str| {
+        let number = ["/dev/fd/", "/proc/self/fd/"].iter().find_map(|own| path.strip_prefix(own));
+        number.is_some_and(|number| number.parse::<u32>().is_ok_and(|fd| fd > 2))
+            && Path::new(path).exists()
+    };
+    args.command.iter().filter_map(|argument| argument.to_str()).find(is_it)
+}
+
 fn placement(args: &PlaceArgs) -> Placement {
     match &args.node {
         Some(node) => Placement::Node(node.clone()),
