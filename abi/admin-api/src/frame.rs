@@ -74,10 +74,10 @@ pub enum Request {
 pub enum ClientFrame {
     /// The first frame.
     Open { version: u32, request: Request },
-    /// Bytes for standard input; takes credit of [`Stream::Stdin`].
-    Stdin(ByteBuf),
-    /// Standard input ends.
-    StdinEof,
+    /// Bytes of an input stream; takes credit of that stream.
+    Input { stream: Stream, bytes: ByteBuf },
+    /// An input stream ends.
+    InputEof(Stream),
     /// The client has written this many bytes of the stream.
     Credit { stream: Stream, bytes: u32 },
     /// The client's own end of an output stream is gone (`EPIPE`): the program's writes fail too.
@@ -132,10 +132,13 @@ pub enum ServerFrame {
     },
     /// An output stream ended.
     OutputEof(Stream),
-    /// This many bytes of standard input have reached the program's descriptor.
-    StdinCredit(u32),
-    /// Nobody reads standard input any more.
-    StdinClosed,
+    /// This many bytes of an input stream have reached the program's descriptor.
+    Credit {
+        stream: Stream,
+        bytes: u32,
+    },
+    /// Nobody reads an input stream any more.
+    InputClosed(Stream),
     /// The program ended; all that it wrote has come before. Nothing follows.
     Exited(ExitStatus),
     /// What is not as it was asked for, for people; comes before `Started`.
@@ -191,15 +194,15 @@ mod tests {
     #[test]
     fn frames_survive_the_wire() {
         round_trip(&ClientFrame::Open { version: 1, request: Request::Nodes });
-        round_trip(&ClientFrame::Stdin(ByteBuf::from(vec![0, 255, 10])));
+        round_trip(&ClientFrame::Image(ByteBuf::from(vec![0, 255, 10])));
         round_trip(&ServerFrame::Exited(ExitStatus::Signaled { signal: 9, core_dumped: false }));
     }
 
     #[test]
     fn too_long_and_trailing_bytes_are_refused() {
-        let long = ClientFrame::Stdin(ByteBuf::from(vec![0; FRAME_BYTES_MAX]));
+        let long = ClientFrame::Image(ByteBuf::from(vec![0; FRAME_BYTES_MAX]));
         assert!(matches!(encode(&long), Err(FrameError::TooLong(_))));
-        let mut bytes = encode(&ClientFrame::StdinEof).unwrap();
+        let mut bytes = encode(&ClientFrame::ImageEnd).unwrap();
         bytes.push(0);
         assert_eq!(decode::<ClientFrame>(&bytes[4..]), Err(FrameError::Malformed));
     }

@@ -19,7 +19,7 @@
 //! ```
 //!
 //! A frame is its length as `u32`, little endian, and that many bytes of postcard. Neither side
-//! takes a frame longer than [`FRAME_BYTES_MAX`]. Bytes of standard streams flow under credit, each
+//! takes a frame longer than [`FRAME_BYTES_MAX`]. Bytes of a run's streams flow under credit, each
 //! stream apart, so that a blocked one holds up neither the others nor signals nor the exit.
 //!
 //! Refuses: I/O. What a frame says is an allegation until the receiver has checked it.
@@ -58,13 +58,13 @@ pub use node_config::{
 pub use peer::{Answering, PeerCall, PeerReply, SubscribeEvents};
 pub use quota::{QuotaInfo, QuotaRequest};
 pub use run::{
-    ExitStatus, KillTarget, Placement, RunRequest, Stream, TerminalModes, TerminalRequest,
-    TerminalSize,
+    Direction, ExitStatus, KillTarget, Placement, RunRequest, Stream, TerminalModes,
+    TerminalRequest, TerminalSize,
 };
 pub use volume::{VolumeInfo, VolumeRequest, VolumeSource};
 
 /// The version of everything in this crate; a server refuses another.
-pub const VERSION: u32 = 18;
+pub const VERSION: u32 = 19;
 /// Greatest bytes of a frame, its length field apart.
 pub const FRAME_BYTES_MAX: usize = 1 << 20;
 /// Greatest bytes of one data frame's payload.

@@ -1,6 +1,6 @@
 //! Starting a program, signalling processes.
 
-use alloc::{string::String, vec::Vec};
+use alloc::{collections::BTreeMap, string::String, vec::Vec};
 use dunix_ids::Pid;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
@@ -33,6 +33,8 @@ pub struct RunRequest {
     pub terminal: Option<TerminalRequest>,
     /// Standard error is one with standard output, so that what is written to them keeps its order; else it is a pipe of its own.
     pub has_one_output: bool,
+    /// Pipes that it gets beside the standard streams.
+    pub further: BTreeMap<Stream, Direction>,
 }
 
 impl RunRequest {
@@ -90,12 +92,21 @@ pub struct TerminalSize {
     pub cols: u16,
 }
 
-/// A standard stream of a run.
+/// A stream of a run, by the number of its descriptor, which is the same in the caller and in the program.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
-pub enum Stream {
-    Stdin,
-    Stdout,
-    Stderr,
+pub struct Stream(pub u8);
+
+impl Stream {
+    pub const STDIN: Stream = Stream(0);
+    pub const STDOUT: Stream = Stream(1);
+    pub const STDERR: Stream = Stream(2);
+}
+
+/// Whether the program reads a stream, or writes it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Direction {
+    Input,
+    Output,
 }
 
 /// How a process ended.

@@ -106,6 +106,8 @@ Examples:
   dunix run --near 4711 -- gdb -p 4711       on the node of a process
   dunix run --pin -- ./benchmark             never moved for load
   tar c src | dunix run -- tar tv            standard input is relayed
+  dunix run -- diff <(zcat a.gz) <(zcat b.gz)    so is what an argument names
+  dunix run --fd 3 -- ./job --log-fd 3 3>log     and what you name
 
 ^Z stops the program and dunix with it; fg and bg continue both.
 Without a terminal, SIGINT, SIGTERM, SIGHUP, SIGQUIT, SIGUSR1, SIGUSR2, SIGTSTP and SIGCONT go to
@@ -127,6 +129,9 @@ pub struct RunArgs {
     /// Start from an empty environment
     #[arg(long)]
     pub clear_env: bool,
+    /// Relay this descriptor, too, as a pipe; one that an argument names (/dev/fd/N) is anyway
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(3..))]
+    pub fd: Vec<u8>,
     /// Whether the program gets a terminal
     #[arg(long, value_name = "WHEN", default_value = "auto")]
     pub pty: When,
@@ -215,7 +220,7 @@ impl LoginArgs {
 fn fresh(place: &PlaceArgs, pty: When, command: Vec<OsString>) -> RunArgs {
     let env = ["TERM", "COLORTERM", "LANG", "LC_ALL"].map(OsString::from).into();
     let (place, cwd) = (place.clone(), Some(PathBuf::from("/")));
-    RunArgs { place, cwd, env, clear_env: true, pty, is_wrapper: false, command }
+    RunArgs { place, cwd, env, clear_env: true, fd: Vec::new(), pty, is_wrapper: false, command }
 }
 
 /// Print what the nodes' daemons have logged

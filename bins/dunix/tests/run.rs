@@ -227,13 +227,31 @@ fn a_lost_client_hangs_the_program_up() {
 }
 
 #[test]
-fn a_descriptor_that_stays_behind_is_told() {
-    let fabric = Fabric::start("behind");
-    let script = "\"$0\" run true /dev/fd/1 /dev/fd/77 && \"$0\" run true /dev/fd/7 7< /dev/null";
-    let mut shell = std::process::Command::new("sh");
-    shell.args(["-c", script, env!("CARGO_BIN_EXE_dunix")]).env("DUNIX_RUN_DIR", &fabric.run_dir);
-    let output = shell.env_remove("DUNIX_FABRIC").output().unwrap();
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success() && said.lines().count() == 1, "{said}");
-    assert!(said.starts_with("dunix: /dev/fd/7 will not be there"), "{said}");
+fn a_descriptor_that_no_pipe_stands_for_is_refused() {
+    let fabric = Fabric::start("unfit");
+    for (arguments, why) in [
+        ("--fd 7 true", "is not open"),
+        ("true /dev/fd/7 7</", "is a directory"),
+        ("true /dev/fd/7 7<>/dev/null", "goes along as a pipe"),
+    ] {
+        let mut shell = std::process::Command::new("sh");
+        shell.args(["-c", &format!("\"$0\" run {arguments}"), env!("CARGO_BIN_EXE_dunix")]);
+        shell.env("DUNIX_RUN_DIR", &fabric.run_dir).env_remove("DUNIX_FABRIC");
+        let output = shell.output().unwrap();
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(said.starts_with(&format!("dunix: descriptor 7 {why}")), "{said}");
+        assert_eq!(output.status.code(), Some(125));
+    }
+}
+
+#[test]
+fn what_the_program_closes_is_closed_before_its_end() {
+    let fabric = Fabric::start("closes");
+    let mut child = spawn(&fabric, &["sh", "-c", "echo last; exec >&- <&- sleep 60"]);
+    let mut output = String::new();
+    child.stdout.take().unwrap().read_to_string(&mut output).unwrap();
+    let written = std::io::copy(&mut std::io::repeat(0), child.stdin.as_mut().unwrap());
+    assert_eq!((&*output, written.unwrap_err().kind()), ("last\n", std::io::ErrorKind::BrokenPipe));
+    signal(&child, Signal::TERM);
+    assert_eq!(child.wait().unwrap().code(), Some(143));
 }

@@ -71,7 +71,7 @@ decodable! {
         CheckpointRequest CheckpointOutcome Checkpointed RestoreRequest AdminError ErrorKind Event
         EventKind Request ClientFrame ServerFrame NodeInfo Traffic NodeState ProcessInfo
         ProcessState Explanation DescriptorInfo MoveRequest MoveOutcome Moved MoveRefused NodeConfig
-        Root PeerCall PeerReply SubscribeEvents Answering RunRequest Placement TerminalSize Stream ExitStatus
+        Root PeerCall PeerReply SubscribeEvents Answering RunRequest Placement TerminalSize Stream Direction ExitStatus
         KillTarget VolumeRequest VolumeInfo VolumeSource LimitRequest LimitInfo QuotaRequest QuotaInfo
         LogPart TerminalRequest TerminalModes
     }

@@ -1,10 +1,10 @@
 //! What a node's daemon offers to the admin socket.
 
 use dunix_admin_api::{
-    AdminError, CheckpointOutcome, CheckpointRequest, Event, ExitStatus, Explanation, KillTarget,
-    LimitInfo, LimitRequest, LogPart, MoveOutcome, MoveRequest, NodeInfo, ProcessInfo, QuotaInfo,
-    QuotaRequest, RestoreRequest, RunRequest, TerminalSize, VolumeInfo, VolumeRequest,
-    VolumeSource,
+    AdminError, CheckpointOutcome, CheckpointRequest, Direction, Event, ExitStatus, Explanation,
+    KillTarget, LimitInfo, LimitRequest, LogPart, MoveOutcome, MoveRequest, NodeInfo, ProcessInfo,
+    QuotaInfo, QuotaRequest, RestoreRequest, RunRequest, Stream, TerminalSize, VolumeInfo,
+    VolumeRequest, VolumeSource,
 };
 use dunix_ids::{NodeId, Pid};
 use std::{convert::Infallible, future::Future, os::fd::OwnedFd, pin::Pin};
@@ -133,6 +133,8 @@ pub struct Running {
     pub stdout: OwnedFd,
     /// Where to read its standard error; `None` if that is one with the output.
     pub stderr: Option<OwnedFd>,
+    /// The other ends of its [further](RunRequest::further) pipes.
+    pub further: Vec<(Stream, Direction, OwnedFd)>,
     pub control: Box<dyn RunControl>,
     /// The signals that stop it, if it is a [job](RunRequest::is_job).
     pub stops: mpsc::Receiver<u8>,

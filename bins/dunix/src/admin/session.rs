@@ -1,12 +1,11 @@
-//! One `dunix run` on the server's side: standard streams under credit, signals, size, exit.
+//! One `dunix run` on the server's side: streams under credit, signals, size, exit.
 //!
 //! ```text
 //! client frames -> [ control ]  --------------------> RunControl
-//!                  [ stdin queue, <= WINDOW_BYTES ] -> program's stdin    -> StdinCredit
-//! program's stdout -> [ pump, <= WINDOW_BYTES unacknowledged ] -> Output -> client
-//! program's stderr -> [ likewise ]
+//!                  [ a feed for each input, <= WINDOW_BYTES ] -> program -> Credit
+//! program -> [ a pump for each output, <= WINDOW_BYTES unacknowledged ] -> Output -> client
 //! stop -> the first pump reads what is there -> Stopped
-//! exit -> both pumps read to the end -> Exited
+//! exit -> all pumps read to the end -> Exited
 //! ```
 //!
 //! Invariants: `Exited` is the last frame, after every byte that the program wrote before it ended.
@@ -18,8 +17,8 @@ use super::{
     frames::{FrameReader, write_frame},
 };
 use dunix_admin_api::{
-    AdminError, ClientFrame, DATA_BYTES_MAX, EXEC_BYTES_MAX, ErrorKind, ExitStatus, RunRequest,
-    ServerFrame, Stream, WINDOW_BYTES,
+    AdminError, ClientFrame, DATA_BYTES_MAX, Direction, EXEC_BYTES_MAX, ErrorKind, ExitStatus,
+    RunRequest, ServerFrame, Stream, WINDOW_BYTES,
 };
 use dunix_transport::room::Room;
 use rustix::{
@@ -30,7 +29,7 @@ use rustix::{
     termios::{LocalModes, SpecialCodeIndex, tcgetattr},
 };
 use serde_bytes::ByteBuf;
-use std::{io, os::fd::OwnedFd, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, io, os::fd::OwnedFd, sync::Arc, time::Duration};
 use tokio::{
     io::unix::AsyncFd,
     net::unix::{OwnedReadHalf, OwnedWriteHalf},
@@ -116,6 +115,9 @@ fn check(request: &RunRequest) -> Result<(), AdminError> {
     if !request.cwd.starts_with(b"/") || request.cwd.contains(&0) {
         return invalid("the working directory must be an absolute path");
     }
+    if request.further.keys().any(|stream| *stream <= Stream::STDERR) {
+        return invalid("a further stream has the number of a standard one");
+    }
     Ok(())
 }
 
@@ -133,16 +135,21 @@ struct Session {
     running: Running,
     has_terminal: bool,
     outgoing: Outgoing,
-    /// To the stdin pump; `None` once input has ended.
-    stdin: Option<mpsc::UnboundedSender<Vec<u8>>>,
-    /// Credit that the client has left for stdin; the pump gives it back.
-    stdin_credit: Arc<Semaphore>,
-    stdin_pump: JoinHandle<()>,
-    stdout: Pump,
-    stderr: Option<Pump>,
+    feeds: BTreeMap<Stream, Feed>,
+    pumps: BTreeMap<Stream, Pump>,
     ended: watch::Sender<Ended>,
 }
 
+/// Carries an input stream.
+struct Feed {
+    /// `None` once the input has ended.
+    queue: Option<mpsc::UnboundedSender<Vec<u8>>>,
+    /// What the client has left; the task gives it back.
+    credit: Arc<Semaphore>,
+    task: JoinHandle<()>,
+}
+
+/// Carries an output stream.
 struct Pump {
     credit: Arc<Semaphore>,
     task: JoinHandle<()>,
@@ -156,57 +163,54 @@ struct Fate {
     stopped_by: Option<u8>,
 }
 
-impl Fate {
-    fn without_stops(ended: watch::Receiver<Ended>) -> Fate {
-        Fate { ended, stops: no_stops(), stopped_by: None }
-    }
-}
-
 fn no_stops() -> mpsc::Receiver<u8> {
     mpsc::channel(1).1
 }
 
 impl Drop for Session {
     fn drop(&mut self) {
-        self.stdin_pump.abort();
-        self.stdout.task.abort();
-        if let Some(pump) = &self.stderr {
-            pump.task.abort();
-        }
+        self.feeds.values().for_each(|feed| feed.task.abort());
+        self.pumps.values().for_each(|pump| pump.task.abort());
     }
 }
 
 impl Session {
     fn new(mut running: Running, has_terminal: bool, outgoing: Outgoing) -> io::Result<Session> {
-        let (ended, watch_ended) = watch::channel(None);
-        let stdin_credit = Arc::new(Semaphore::new(WINDOW_BYTES as usize));
-        let (stdin, queue) = mpsc::unbounded_channel();
         let null = || rustix::fs::open("/dev/null", OFlags::RDWR | OFlags::CLOEXEC, 0.into());
-        let sink = non_blocking(std::mem::replace(&mut running.stdin, null()?))?;
-        let pump =
-            pump_stdin(sink, queue, Arc::clone(&stdin_credit), outgoing.clone(), has_terminal);
-        let source = std::mem::replace(&mut running.stdout, null()?);
-        let stops = std::mem::replace(&mut running.stops, no_stops());
-        let fate = Fate { ended: watch_ended.clone(), stops, stopped_by: None };
-        let stdout = Pump::start(source, Stream::Stdout, outgoing.clone(), fate)?;
-        let fate = Fate::without_stops(watch_ended);
-        let stderr = match running.stderr.take() {
-            Some(fd) => Some(Pump::start(fd, Stream::Stderr, outgoing.clone(), fate)?),
-            None => None,
-        };
-        let stdin_pump = tokio::spawn(pump);
-        let stdin = Some(stdin);
-        Ok(Session {
-            running,
-            has_terminal,
-            outgoing,
-            stdin,
-            stdin_credit,
-            stdin_pump,
-            stdout,
-            stderr,
-            ended,
-        })
+        let mut ends = vec![
+            (Stream::STDIN, Direction::Input, std::mem::replace(&mut running.stdin, null()?)),
+            (Stream::STDOUT, Direction::Output, std::mem::replace(&mut running.stdout, null()?)),
+        ];
+        ends.extend(running.stderr.take().map(|fd| (Stream::STDERR, Direction::Output, fd)));
+        ends.append(&mut running.further);
+        let (feeds, pumps, ended) = (BTreeMap::new(), BTreeMap::new(), watch::Sender::new(None));
+        let mut session = Session { running, has_terminal, outgoing, feeds, pumps, ended };
+        for (stream, direction, fd) in ends {
+            match direction {
+                Direction::Input => session.start_feed(stream, non_blocking(fd)?),
+                Direction::Output => session.start_pump(stream, non_blocking(fd)?),
+            }
+        }
+        Ok(session)
+    }
+
+    fn start_feed(&mut self, stream: Stream, sink: AsyncFd<OwnedFd>) {
+        let credit = Arc::new(Semaphore::new(WINDOW_BYTES as usize));
+        let (queue, queued) = mpsc::unbounded_channel();
+        let is_terminal = self.has_terminal && stream == Stream::STDIN;
+        let (given_back, outgoing) = (Arc::clone(&credit), self.outgoing.clone());
+        let task =
+            tokio::spawn(feed_input(sink, stream, queued, given_back, outgoing, is_terminal));
+        self.feeds.insert(stream, Feed { queue: Some(queue), credit, task });
+    }
+
+    /// The first one tells of stops.
+    fn start_pump(&mut self, stream: Stream, source: AsyncFd<OwnedFd>) {
+        let credit = Arc::new(Semaphore::new(WINDOW_BYTES as usize));
+        let stops = std::mem::replace(&mut self.running.stops, no_stops());
+        let fate = Fate { ended: self.ended.subscribe(), stops, stopped_by: None };
+        let pump = pump_output(source, stream, Arc::clone(&credit), self.outgoing.clone(), fate);
+        self.pumps.insert(stream, Pump { credit, task: tokio::spawn(pump) });
     }
 
     async fn relay(mut self, input: &mut FrameReader<OwnedReadHalf>) -> io::Result<()> {
@@ -254,18 +258,12 @@ impl Session {
     }
 
     fn outputs_finished(&self) -> bool {
-        let finished = |pump: &Pump| pump.task.is_finished();
-        finished(&self.stdout) && self.stderr.as_ref().is_none_or(finished)
+        self.pumps.values().all(|pump| pump.task.is_finished())
     }
 
     async fn wait_for_outputs(&mut self) {
         // A pump that was aborted (its output is closed) has finished too.
-        if !self.stdout.task.is_finished() {
-            let _ = (&mut self.stdout.task).await;
-        }
-        if let Some(pump) = &mut self.stderr
-            && !pump.task.is_finished()
-        {
+        for pump in self.pumps.values_mut().filter(|pump| !pump.task.is_finished()) {
             let _ = (&mut pump.task).await;
         }
     }
@@ -273,15 +271,15 @@ impl Session {
     /// Acts on a client's frame; an error means that the client breaks the protocol.
     fn handle_frame(&mut self, frame: ClientFrame) -> io::Result<()> {
         match frame {
-            ClientFrame::Stdin(bytes) => self.handle_stdin(bytes.into_vec())?,
-            ClientFrame::StdinEof => self.stdin = None,
+            ClientFrame::Input { stream, bytes } => self.feed(stream)?.take(bytes.into_vec())?,
+            ClientFrame::InputEof(stream) => self.feed(stream)?.queue = None,
             ClientFrame::Credit { stream, bytes } => self.handle_credit(stream, bytes)?,
             // Nobody sees the terminal any more: that is a hang-up.
-            ClientFrame::OutputClosed(Stream::Stdout) if self.has_terminal => {
+            ClientFrame::OutputClosed(Stream::STDOUT) if self.has_terminal => {
                 return Err(io::ErrorKind::BrokenPipe.into());
             }
             ClientFrame::OutputClosed(stream) => {
-                if let Some(pump) = self.pump(stream) {
+                if let Some(pump) = self.pumps.get(&stream) {
                     pump.task.abort();
                 }
             }
@@ -296,42 +294,30 @@ impl Session {
         Ok(())
     }
 
-    fn handle_stdin(&mut self, bytes: Vec<u8>) -> io::Result<()> {
-        let length = u32::try_from(bytes.len()).ok().filter(|length| *length > 0);
-        let length = length.ok_or_else(|| breach("length"))?;
-        let credit = self.stdin_credit.try_acquire_many(length).map_err(|_| breach("credit"))?;
-        credit.forget();
-        if let Some(queue) = &self.stdin {
-            // The pump is gone if nobody reads the input any more: what comes is dropped.
-            let _ = queue.send(bytes);
-        }
-        Ok(())
+    fn feed(&mut self, stream: Stream) -> io::Result<&mut Feed> {
+        self.feeds.get_mut(&stream).ok_or_else(|| breach("stream"))
     }
 
     fn handle_credit(&mut self, stream: Stream, bytes: u32) -> io::Result<()> {
-        let Some(pump) = self.pump(stream) else { return Err(breach("stream")) };
+        let Some(pump) = self.pumps.get(&stream) else { return Err(breach("stream")) };
         if pump.credit.available_permits() + bytes as usize > WINDOW_BYTES as usize {
             return Err(breach("credit"));
         }
         pump.credit.add_permits(bytes as usize);
         Ok(())
     }
-
-    fn pump(&self, stream: Stream) -> Option<&Pump> {
-        match stream {
-            Stream::Stdin => None,
-            Stream::Stdout => Some(&self.stdout),
-            Stream::Stderr => self.stderr.as_ref(),
-        }
-    }
 }
 
-impl Pump {
-    fn start(source: OwnedFd, stream: Stream, outgoing: Outgoing, fate: Fate) -> io::Result<Pump> {
-        let credit = Arc::new(Semaphore::new(WINDOW_BYTES as usize));
-        let source = non_blocking(source)?;
-        let task = tokio::spawn(pump_output(source, stream, Arc::clone(&credit), outgoing, fate));
-        Ok(Pump { credit, task })
+impl Feed {
+    fn take(&self, bytes: Vec<u8>) -> io::Result<()> {
+        let length = u32::try_from(bytes.len()).ok().filter(|length| *length > 0);
+        let length = length.ok_or_else(|| breach("length"))?;
+        self.credit.try_acquire_many(length).map_err(|_| breach("credit"))?.forget();
+        if let Some(queue) = &self.queue {
+            // The task is gone if nobody reads the input any more: what comes is dropped.
+            let _ = queue.send(bytes);
+        }
+        Ok(())
     }
 }
 
@@ -419,26 +405,27 @@ fn try_read(source: &OwnedFd, most: usize) -> Result<ByteBuf, Errno> {
 }
 
 /// Writes what the client sends to the program's input, giving credit back as it is taken.
-async fn pump_stdin(
+async fn feed_input(
     sink: AsyncFd<OwnedFd>,
+    stream: Stream,
     mut queue: mpsc::UnboundedReceiver<Vec<u8>>,
     credit: Arc<Semaphore>,
     outgoing: Outgoing,
-    has_terminal: bool,
+    is_terminal: bool,
 ) {
     while let Some(bytes) = queue.recv().await {
         if write_all(&sink, &bytes).await.is_err() {
-            let _ = outgoing.send(ServerFrame::StdinClosed).await;
+            let _ = outgoing.send(ServerFrame::InputClosed(stream)).await;
             return;
         }
         credit.add_permits(bytes.len());
         // Bounded by the window: the length fits.
-        let length = u32::try_from(bytes.len()).unwrap_or(WINDOW_BYTES);
-        if outgoing.send(ServerFrame::StdinCredit(length)).await.is_err() {
+        let bytes = u32::try_from(bytes.len()).unwrap_or(WINDOW_BYTES);
+        if outgoing.send(ServerFrame::Credit { stream, bytes }).await.is_err() {
             return;
         }
     }
-    if has_terminal {
+    if is_terminal {
         // If the terminal is gone, so is its input.
         let _ = type_ends(&sink).await;
     }
@@ -501,10 +488,10 @@ mod tests {
         let source = non_blocking(read).unwrap();
         tokio::spawn(pump_output(
             source,
-            Stream::Stdout,
+            Stream::STDOUT,
             Arc::clone(&credit),
             outgoing,
-            Fate::without_stops(ended),
+            Fate { ended, stops: no_stops(), stopped_by: None },
         ));
         let mut relayed = 0;
         while let Some(ServerFrame::Output { bytes, .. }) = frames.recv().await {
@@ -531,10 +518,10 @@ mod tests {
         let source = non_blocking(read).unwrap();
         tokio::spawn(pump_output(
             source,
-            Stream::Stdout,
+            Stream::STDOUT,
             credit,
             outgoing,
-            Fate::without_stops(ended),
+            Fate { ended, stops: no_stops(), stopped_by: None },
         ));
         let mut relayed = 0;
         while let Some(ServerFrame::Output { bytes, .. }) = frames.recv().await {

@@ -13,10 +13,10 @@ use super::{
 };
 use crate::admin::{AdminBackend, ImagePart, RunControl, Running, modes};
 use dunix_admin_api::{
-    AdminError, CheckpointOutcome, CheckpointRequest, ErrorKind, Event, ExitStatus, Explanation,
-    KillTarget, LimitInfo, LimitRequest, LogPart, MoveOutcome, MoveRequest, NodeConfig, NodeInfo,
-    Placement, ProcessInfo, QuotaInfo, QuotaRequest, RestoreRequest, RunRequest, TerminalRequest,
-    TerminalSize, VolumeInfo, VolumeRequest, VolumeSource,
+    AdminError, CheckpointOutcome, CheckpointRequest, Direction, ErrorKind, Event, ExitStatus,
+    Explanation, KillTarget, LimitInfo, LimitRequest, LogPart, MoveOutcome, MoveRequest,
+    NodeConfig, NodeInfo, Placement, ProcessInfo, QuotaInfo, QuotaRequest, RestoreRequest,
+    RunRequest, TerminalRequest, TerminalSize, VolumeInfo, VolumeRequest, VolumeSource,
 };
 use dunix_files::Volumes;
 use dunix_ids::{NodeId, ObjectId, Pid};
@@ -195,6 +195,7 @@ impl Backend {
             stdin,
             stdout,
             stderr,
+            further: Vec::new(),
             control: Box::new(Control {
                 pid,
                 terminal,
@@ -481,14 +482,20 @@ impl AdminBackend for Backend {
         }
         let Ends { theirs: [stdin, stdout, stderr], terminal, ours } =
             self.ends(request.terminal, request.has_one_output).await?;
-        let descriptors = match (terminal.is_some(), request.has_one_output) {
+        let mut descriptors = match (terminal.is_some(), request.has_one_output) {
             (true, true) => vec![(stdin, vec![0, 1, 2])],
             (true, false) => vec![(stdin, vec![0, 1]), (stderr, vec![2])],
             (false, true) => vec![(stdin, vec![0]), (stdout, vec![1, 2])],
             (false, false) => vec![(stdin, vec![0]), (stdout, vec![1]), (stderr, vec![2])],
         };
+        let mut further = Vec::new();
+        for (&stream, &direction) in &request.further {
+            let (theirs, ours) = further_ends(direction).map_err(|errno| broke("a pipe", errno))?;
+            descriptors.push((theirs, vec![stream.0.into()]));
+            further.push((stream, direction, ours));
+        }
         let handle = self.start(request, node, descriptors, terminal).await?;
-        Ok(self.running(handle, ours))
+        Ok(Running { further, ..self.running(handle, ours) })
     }
 }
 
@@ -498,6 +505,15 @@ fn pipe_ends() -> Result<Ends, Errno> {
     let theirs = [in_read, fcntl_dupfd_cloexec(&out_write, 0)?, out_write];
     let ours = OwnEnds { stdin, stdout, stderr: None, terminal: None };
     Ok(Ends { theirs, terminal: None, ours })
+}
+
+/// The program's end of a further pipe, and this daemon's.
+fn further_ends(direction: Direction) -> Result<(OwnedFd, OwnedFd), Errno> {
+    let (read, write) = open_to_all()?;
+    Ok(match direction {
+        Direction::Input => (read, write),
+        Direction::Output => (write, read),
+    })
 }
 
 /// A pipe that who has an end may open by that one's name, as in `echo >/dev/stderr`. It stays this daemon's, by which moves know that they

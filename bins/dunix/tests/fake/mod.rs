@@ -290,6 +290,7 @@ impl AdminBackend for Fake {
             is_job: false,
             terminal: request.terminal,
             has_one_output: request.has_one_output,
+            further: Default::default(),
         };
         start(&request, Arc::clone(&self.hang_ups))
     }
@@ -400,6 +401,7 @@ fn start(request: &RunRequest, hang_ups: Arc<AtomicU32>) -> Result<Running, Admi
         stdin,
         stdout,
         stderr,
+        further: Vec::new(),
         control: Box::new(Control { group, terminal, hang_ups }),
         stops: tokio::sync::mpsc::channel(1).1,
         exit: Box::pin(async move { status(exit.await.unwrap()) }),

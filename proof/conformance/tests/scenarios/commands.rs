@@ -19,6 +19,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("run_s_streams_have_names", run_s_streams_have_names),
     Scenario::new("an_interrupt_ends_the_caller_s_script", an_interrupt_ends_the_caller_s_script),
     Scenario::new("run_keeps_the_order_of_one_output", run_keeps_the_order_of_one_output),
+    Scenario::new("run_takes_named_descriptors_along", run_takes_named_descriptors_along),
     Scenario::new("run_waits_for_a_filter_of_its_output", run_waits_for_a_filter_of_its_output),
     Scenario::new("errors_are_led_away_from_a_terminal", errors_are_led_away_from_a_terminal),
     Scenario::new("a_run_is_a_job_of_the_caller_s_shell", a_run_is_a_job_of_the_caller_s_shell),
@@ -346,6 +347,19 @@ for node in n1 n2; do
     diff <(sh -c "$program" 2>&1) <("$@" run --node $node sh -c "$program" 2>&1) >&2 || exit
 done"#;
     expect(&in_caller_s_shell(lab, SCRIPT)?, 0, "")
+}
+
+/// Each carries more than its window, also after a move; one that is only inherited is not read.
+fn run_takes_named_descriptors_along(lab: &Lab) -> Verdict {
+    const SCRIPT: &str = r#"exec 8< <(echo unread)
+program='"$0" move $$ n3 >/dev/null && paste "$1" "$2" | tee "$3" | tail -1 >&5'
+for node in n1 n2; do
+    "$@" run --node $node --fd 5 sh -c "$program" "$1" <(seq 200000) <(seq 2 200001) >(wc -l) 5>&1
+done | sort | xargs
+cat <&8"#;
+    let outcome = in_caller_s_shell(lab, SCRIPT)?;
+    let is_right = outcome.stdout == "200000 200000 200000 200001 200000 200001\nunread\n";
+    if is_right { Ok(()) } else { Err(outcome.to_string()) }
 }
 
 /// This one writes only when the script has ended.

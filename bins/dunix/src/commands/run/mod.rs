@@ -1,14 +1,16 @@
-//! `dunix run`: a program in the fabric with the caller's standard streams.
+//! `dunix run`: a program in the fabric with the caller's streams.
 //!
 //! ```text
 //! request   command line, environment, directory, umask -> RunRequest
+//! further   descriptors beyond the standard three that go along
 //! inside    for programs of the fabric: no relay, the program takes the caller's place
-//! relay     frames <-> standard streams and signals, until the exit
+//! relay     frames <-> streams and signals, until the exit
 //! streams   the threads that read and write the caller's descriptors
 //! restore   the same for a process out of an image
 //! terminal  raw mode, restored on every way out
 //! ```
 
+mod further;
 mod inside;
 mod relay;
 mod request;
@@ -30,6 +32,7 @@ use crate::{
     cli::RunArgs,
 };
 use dunix_admin_api::{ErrorKind, ExitStatus, Request, RunRequest};
+use further::Further;
 use std::{ffi::OsStr, os::unix::ffi::OsStrExt, path::Path, process::ExitCode};
 
 /// Runs the program; the exit status is as a shell's.
@@ -43,27 +46,25 @@ pub fn run(fabric: Option<&str>, args: &RunArgs) -> ExitCode {
 
 fn run_in(fabric: &Fabric, args: &RunArgs) -> Result<ExitStatus, Failure> {
     let with_terminal = terminal::is_wanted(args.pty);
-    let request = request::build(args, with_terminal)
+    let mut request = request::build(args, with_terminal)
         .map_err(|message| Failure { message, status: EXIT_DUNIX })?;
     if fabric.is_ours() {
         return Err(inside::run(fabric, request, args.cwd.as_deref()));
     }
-    if let Some(path) = request::lost_descriptor(args) {
-        let how = "let a shell of the fabric open it: dunix run bash -c '...'";
-        say!("dunix: {path} will not be there, as only the standard streams go along; {how}");
-    }
+    let mut further = Further::named_by(args).map_err(|message| dunix_failed(&message))?;
+    request.further = further.directions();
     let runtime = runtime().map_err(|error| dunix_failed(&error.to_string()))?;
     let outcome = runtime.block_on(async {
         // Signals are listened to first: none may fall between the request and the relay.
         let mut signals = relay::Signals::listen(with_terminal)?;
-        let outcome = ask(fabric, request.clone(), &mut signals).await;
+        let outcome = ask(fabric, request.clone(), &mut signals, &mut further).await;
         match outcome {
             Err(ClientError::Refused(error))
                 if error.kind == ErrorKind::NoSuchDirectory && args.cwd.is_none() =>
             {
                 say!("dunix: {}; running in {}", error.message, request::ELSEWHERE);
                 tell_why_hidden(Path::new(OsStr::from_bytes(&request.cwd)));
-                ask(fabric, request::elsewhere(request), &mut signals).await
+                ask(fabric, request::elsewhere(request), &mut signals, &mut further).await
             }
             outcome => outcome,
         }
@@ -92,10 +93,11 @@ async fn ask(
     fabric: &Fabric,
     request: RunRequest,
     signals: &mut relay::Signals,
+    further: &mut Further,
 ) -> Result<ExitStatus, ClientError> {
     let with_terminal = request.terminal.is_some();
     let connection = Connection::open(fabric, Request::Run(Box::new(request))).await?;
-    relay::relay(connection, signals, with_terminal, away::tell(fabric)).await
+    relay::relay(connection, signals, with_terminal, further, away::tell(fabric)).await
 }
 
 fn failure(error: ClientError) -> Failure {

@@ -7,7 +7,8 @@
 //! ```
 
 use super::{
-    streams::{Credit, Writer, read_stdin},
+    further::Further,
+    streams::{Credit, End, Writer, start_reader},
     terminal::{self, RawMode},
 };
 use crate::admin::client::{ClientError, Connection, unexpected};
@@ -16,11 +17,12 @@ use crate::commands::{
     signals::{self, SIGCONT, SIGINT, SIGPIPE, SIGSTOP, SIGTSTP, SIGWINCH, catch, killed_by},
     table::printable,
 };
-use dunix_admin_api::{ClientFrame, ExitStatus, ServerFrame, Stream, WINDOW_BYTES};
+use dunix_admin_api::{ClientFrame, Direction, ExitStatus, ServerFrame, Stream, WINDOW_BYTES};
 use rustix::io::Errno;
 use rustix::process::{Signal, getpid, kill_process};
 use std::io::{IsTerminal, Write};
 use std::{
+    collections::BTreeMap,
     io,
     sync::{Arc, OnceLock},
 };
@@ -57,11 +59,12 @@ impl Signals {
     }
 }
 
-/// Relays until the end; returns how dunix is to end. `waits` goes on until the program has started.
+/// Relays until the end; returns how dunix is to end. `waits` goes on until the program has started; then `further` is taken.
 pub(super) async fn relay(
     connection: Connection,
     signals: &mut Signals,
     with_terminal: bool,
+    further: &mut Further,
     waits: impl Future<Output = ()>,
 ) -> Result<ExitStatus, ClientError> {
     let Connection { input: mut frames, output: mut socket } = connection;
@@ -74,7 +77,7 @@ pub(super) async fn relay(
             }
         }
     });
-    let mut relay = Relay::new(outgoing, with_terminal)?;
+    let mut relay = Relay::new(outgoing, with_terminal);
     let mut waits = std::pin::pin!(waits);
     let mut has_waited = false;
     loop {
@@ -82,7 +85,7 @@ pub(super) async fn relay(
             () = &mut waits, if !relay.started && !has_waited => has_waited = true,
             frame = frames.next::<ServerFrame>() => {
                 let frame = frame?.ok_or(io::Error::from(io::ErrorKind::UnexpectedEof))?;
-                if let Some(status) = relay.handle_frame(frame).await? {
+                if let Some(status) = relay.handle_frame(frame, further).await? {
                     // Off this thread: the writers' last credits pass through its tasks.
                     let finished = tokio::task::spawn_blocking(move || relay.finish());
                     // A thread that panicked has aborted the process.
@@ -106,43 +109,41 @@ pub(super) async fn relay(
 struct Relay {
     outgoing: mpsc::Sender<ClientFrame>,
     with_terminal: bool,
-    /// What reads standard input waits for.
-    stdin_credit: Arc<Credit>,
-    stdin_failure: Arc<OnceLock<Errno>>,
-    stdout: Writer,
-    stderr: Writer,
+    /// What the readers of the inputs wait for.
+    credits: BTreeMap<Stream, Arc<Credit>>,
+    input_failure: Arc<OnceLock<Errno>>,
+    writers: BTreeMap<Stream, Writer>,
     started: bool,
     raw_mode: Option<RawMode>,
 }
 
 impl Relay {
-    fn new(outgoing: mpsc::Sender<ClientFrame>, with_terminal: bool) -> io::Result<Relay> {
-        Ok(Relay {
-            with_terminal,
-            stdin_credit: Credit::new(WINDOW_BYTES),
-            stdin_failure: Arc::default(),
-            stdout: Writer::start(Stream::Stdout, outgoing.clone())?,
-            stderr: Writer::start(Stream::Stderr, outgoing.clone())?,
+    fn new(outgoing: mpsc::Sender<ClientFrame>, with_terminal: bool) -> Relay {
+        Relay {
             outgoing,
+            with_terminal,
+            credits: BTreeMap::new(),
+            input_failure: Arc::default(),
+            writers: BTreeMap::new(),
             started: false,
             raw_mode: None,
-        })
+        }
     }
 
     /// Acts on a frame; returns the exit status when the program has ended.
     async fn handle_frame(
         &mut self,
         frame: ServerFrame,
+        further: &mut Further,
     ) -> Result<Option<ExitStatus>, ClientError> {
         match frame {
             ServerFrame::Warning(text) => say!("dunix: {}", printable(&text)),
-            ServerFrame::Started { .. } if !self.started => self.handle_start()?,
-            ServerFrame::Output { stream: Stream::Stdout, bytes } => self.stdout.write(bytes),
-            ServerFrame::Output { stream: Stream::Stderr, bytes } => self.stderr.write(bytes),
-            ServerFrame::OutputEof(_) => {}
-            ServerFrame::StdinCredit(bytes) => self.stdin_credit.add(bytes),
-            ServerFrame::StdinClosed => self.stdin_credit.close(),
-            ServerFrame::Stopped(signal) => self.handle_stop(signal).await,
+            ServerFrame::Started { .. } if !self.started => self.handle_start(further)?,
+            ServerFrame::Output { stream, bytes } => self.writer(stream)?.write(bytes),
+            ServerFrame::OutputEof(stream) => self.writer(stream)?.close(),
+            ServerFrame::Credit { stream, bytes } => self.credit(stream)?.add(bytes),
+            ServerFrame::InputClosed(stream) => self.credit(stream)?.close(),
+            ServerFrame::Stopped(signal) => self.handle_stop(signal).await?,
             ServerFrame::Exited(status) => return Ok(Some(status)),
             ServerFrame::Failed(error) => return Err(ClientError::Refused(error)),
             _ => return Err(unexpected()),
@@ -150,24 +151,47 @@ impl Relay {
         Ok(None)
     }
 
-    fn handle_start(&mut self) -> io::Result<()> {
+    fn writer(&self, stream: Stream) -> Result<&Writer, ClientError> {
+        self.writers.get(&stream).ok_or_else(unexpected)
+    }
+
+    fn credit(&self, stream: Stream) -> Result<&Arc<Credit>, ClientError> {
+        self.credits.get(&stream).ok_or_else(unexpected)
+    }
+
+    fn handle_start(&mut self, further: &mut Further) -> io::Result<()> {
         self.started = true;
         if self.with_terminal {
             self.raw_mode = Some(RawMode::enter());
         }
-        let (credit, failure) = (Arc::clone(&self.stdin_credit), Arc::clone(&self.stdin_failure));
-        read_stdin(credit, failure, self.outgoing.clone())
+        let standard = [
+            (End::Stdin, Direction::Input),
+            (End::Stdout, Direction::Output),
+            (End::Stderr, Direction::Output),
+        ];
+        for (end, direction) in standard.into_iter().chain(further.take()) {
+            let (stream, outgoing) = (end.stream(), self.outgoing.clone());
+            if direction == Direction::Output {
+                self.writers.insert(stream, Writer::start(end, outgoing)?);
+            } else {
+                let credit = Credit::new(WINDOW_BYTES);
+                self.credits.insert(stream, Arc::clone(&credit));
+                start_reader(end, credit, Arc::clone(&self.input_failure), outgoing)?;
+            }
+        }
+        Ok(())
     }
 
     /// Stops with the program, and has it go on afterwards.
-    async fn handle_stop(&self, signal: u8) {
+    async fn handle_stop(&self, signal: u8) -> Result<(), ClientError> {
         // Some programs answer ^Z by SIGSTOP. Who else sends that continues them himself, and does not know of this process.
         let is_users = terminal::take_suspend_key() || signal != SIGSTOP;
-        let Some(raw_mode) = self.raw_mode.as_ref().filter(|_| is_users) else { return };
-        self.stdout.flush().await;
+        let Some(raw_mode) = self.raw_mode.as_ref().filter(|_| is_users) else { return Ok(()) };
+        self.writer(Stream::STDOUT)?.flush().await;
         raw_mode.suspend();
         self.send(ClientFrame::Resize(terminal::size())).await;
         self.send(ClientFrame::Signal(SIGCONT)).await;
+        Ok(())
     }
 
     /// Acts on a signal; returns an exit status if dunix has to leave because of it.
@@ -202,10 +226,10 @@ impl Relay {
 
     /// Everything that the program wrote reaches the caller's descriptors before dunix exits. The error says what is lost, and why.
     fn finish(self) -> Result<(), (&'static str, Errno)> {
-        let Relay { stdin_failure, stdout, stderr, raw_mode, outgoing, .. } = self;
+        let Relay { input_failure, writers, raw_mode, outgoing, .. } = self;
         drop(outgoing);
-        let read = stdin_failure.get().map_or(Ok(()), |errno| Err(("input", *errno)));
-        let written = stdout.finish().and(stderr.finish());
+        let read = input_failure.get().map_or(Ok(()), |errno| Err(("input", *errno)));
+        let written = writers.into_values().map(Writer::finish).fold(Ok(()), Result::and);
         drop(raw_mode);
         written.map_err(|errno| ("output", errno)).and(read)
     }

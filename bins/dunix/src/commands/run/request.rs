@@ -47,6 +47,7 @@ pub(super) fn build(args: &RunArgs, with_terminal: bool) -> Result<RunRequest, S
         is_job: with_terminal && terminal::is_job(),
         terminal: with_terminal.then(terminal::request),
         has_one_output: streams::has_one_output(with_terminal),
+        further: BTreeMap::new(),
     })
 }
 
@@ -64,16 +65,6 @@ pub(super) fn elsewhere(mut request: RunRequest) -> RunRequest {
 pub(super) fn closed_part(directory: &Path) -> Option<&Path> {
     let is_closed = |part: &&Path| part.metadata().is_ok_and(|it| it.mode() & SEARCHED_BY_ALL == 0);
     directory.ancestors().skip(1).filter(is_closed).last()
-}
-
-/// An argument that names a further descriptor of the caller's, as a shell's `<(...)` does.
-pub(super) fn lost_descriptor(args: &RunArgs) -> Option<&str> {
-    let is_it = |path: &&str| {
-        let number = ["/dev/fd/", "/proc/self/fd/"].iter().find_map(|own| path.strip_prefix(own));
-        number.is_some_and(|number| number.parse::<u32>().is_ok_and(|fd| fd > 2))
-            && Path::new(path).exists()
-    };
-    args.command.iter().filter_map(|argument| argument.to_str()).find(is_it)
 }
 
 fn placement(args: &PlaceArgs) -> Placement {

@@ -1,6 +1,6 @@
 //! `dunix restore`: a process out of an image, with the caller's standard streams.
 
-use super::{dunix_failed, failure, relay, streams, terminal};
+use super::{dunix_failed, failure, further::Further, relay, streams, terminal};
 use crate::{
     admin::{
         client::{self, ClientError, Connection},
@@ -63,7 +63,8 @@ fn restore_in(fabric: &Fabric, args: &RestoreArgs) -> Result<ExitStatus, Failure
             let _ =
                 client::send(&mut connection.output, &ClientFrame::Resize(terminal::size())).await;
         }
-        relay::relay(connection, &mut signals, with_terminal, away::tell(fabric)).await
+        let further = &mut Further::default();
+        relay::relay(connection, &mut signals, with_terminal, further, away::tell(fabric)).await
     });
     // The readers of the image and of standard input may be blocked for ever: they are left to the process's exit.
     runtime.shutdown_background();

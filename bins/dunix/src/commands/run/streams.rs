@@ -9,13 +9,14 @@ use dunix_admin_api::{ClientFrame, DATA_BYTES_MAX, Stream, WINDOW_BYTES};
 use rustix::process::Signal;
 use rustix::{
     event::{PollFd, PollFlags, poll},
-    fd::BorrowedFd,
+    fd::{AsFd, BorrowedFd, OwnedFd},
     io::Errno,
     stdio,
     termios::isatty,
 };
 use serde_bytes::ByteBuf;
 use std::{
+    fs::File,
     io,
     sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError, mpsc as std_mpsc},
     thread::{self, JoinHandle},
@@ -27,6 +28,47 @@ use tokio::sync::{mpsc, oneshot};
 const FOREGROUND_PAUSE: Duration = Duration::from_millis(200);
 
 type Outgoing = mpsc::Sender<ClientFrame>;
+
+/// The caller's end of a stream.
+pub(super) enum End {
+    Stdin,
+    Stdout,
+    Stderr,
+    Further(Stream, OwnedFd),
+}
+
+impl End {
+    pub(super) fn stream(&self) -> Stream {
+        match self {
+            End::Stdin => Stream::STDIN,
+            End::Stdout => Stream::STDOUT,
+            End::Stderr => Stream::STDERR,
+            End::Further(stream, _) => *stream,
+        }
+    }
+
+    /// Lets go of it as the program has, so that who is at its other end learns of that. A terminal is needed still, and so is standard error.
+    fn close(self) {
+        let null = || File::options().read(true).write(true).open("/dev/null");
+        // If that fails, it is closed at the exit.
+        let _ = match self {
+            End::Stdin if !isatty(&self) => null().map(stdio::dup2_stdin),
+            End::Stdout if !isatty(&self) => null().map(stdio::dup2_stdout),
+            _ => return,
+        };
+    }
+}
+
+impl AsFd for End {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        match self {
+            End::Stdin => stdio::stdin(),
+            End::Stdout => stdio::stdout(),
+            End::Stderr => stdio::stderr(),
+            End::Further(_, fd) => fd.as_fd(),
+        }
+    }
+}
 
 /// How many bytes the server takes.
 #[derive(Default)]
@@ -78,14 +120,16 @@ impl Credit {
     }
 }
 
-/// Starts to read standard input. The thread ends with the input, or with the process. `failure` is set before the program finds an end that is none.
-pub(super) fn read_stdin(
+/// Starts to read an input stream. The thread ends with the input, or with the process. `failure` is set before the program finds an end that is none.
+pub(super) fn start_reader(
+    end: End,
     credit: Arc<Credit>,
     failure: Arc<OnceLock<Errno>>,
     outgoing: Outgoing,
 ) -> io::Result<()> {
-    let is_terminal = isatty(stdio::stdin());
-    thread::Builder::new().name("stdin".to_owned()).spawn(move || {
+    let stream = end.stream();
+    let is_terminal = stream == Stream::STDIN && isatty(&end);
+    thread::Builder::new().name(format!("input {}", stream.0)).spawn(move || {
         let mut buffer = vec![0; DATA_BYTES_MAX];
         if is_terminal {
             // A read that goes on in the background fails then, and does not stop a job whose program may never read.
@@ -95,38 +139,41 @@ pub(super) fn read_stdin(
             while is_terminal && !terminal::is_foreground() {
                 thread::sleep(FOREGROUND_PAUSE);
             }
-            if terminal::resume() {
+            if stream == Stream::STDIN && terminal::resume() {
                 let _ = outgoing.blocking_send(ClientFrame::Resize(terminal::size()));
             }
             let room = room.min(buffer.len());
-            let frame = match rustix::io::read(stdio::stdin(), &mut buffer[..room]) {
+            let frame = match rustix::io::read(&end, &mut buffer[..room]) {
                 Err(Errno::INTR) => continue,
                 Err(Errno::IO) if is_terminal && !terminal::is_foreground() => continue,
                 Err(Errno::AGAIN) => {
-                    wait_for(stdio::stdin(), PollFlags::IN);
+                    wait_for(end.as_fd(), PollFlags::IN);
                     continue;
                 }
                 // It was hung up.
-                Err(Errno::IO) if is_terminal => ClientFrame::StdinEof,
+                Err(Errno::IO) if is_terminal => ClientFrame::InputEof(stream),
                 // There is no input, as under nohup(1).
                 Ok(0) | Err(Errno::BADF | Errno::ISDIR | Errno::INVAL | Errno::NOTCONN) => {
-                    ClientFrame::StdinEof
+                    ClientFrame::InputEof(stream)
                 }
                 Err(errno) => {
                     failure.get_or_init(|| errno);
-                    ClientFrame::StdinEof
+                    ClientFrame::InputEof(stream)
                 }
                 Ok(length) => {
                     credit.take(length);
-                    terminal::note_keys(&buffer[..length]);
-                    ClientFrame::Stdin(ByteBuf::from(buffer[..length].to_vec()))
+                    if stream == Stream::STDIN {
+                        terminal::note_keys(&buffer[..length]);
+                    }
+                    ClientFrame::Input { stream, bytes: ByteBuf::from(&buffer[..length]) }
                 }
             };
-            let ended = frame == ClientFrame::StdinEof;
+            let ended = frame == ClientFrame::InputEof(stream);
             if outgoing.blocking_send(frame).is_err() || ended {
                 return;
             }
         }
+        end.close();
     })?;
     Ok(())
 }
@@ -145,6 +192,7 @@ enum Order {
     Write(ByteBuf),
     /// Is told when all before it is written.
     Mark(oneshot::Sender<()>),
+    Close,
 }
 
 /// Writes one output stream.
@@ -155,34 +203,44 @@ pub(super) struct Writer {
 
 impl Writer {
     /// Starts the thread.
-    pub(super) fn start(stream: Stream, outgoing: Outgoing) -> io::Result<Writer> {
-        let (queue, orders) = std_mpsc::channel();
-        let thread = thread::Builder::new().name(format!("{stream:?}")).spawn(move || {
-            for order in orders {
-                let bytes = match order {
-                    Order::Write(bytes) => bytes,
-                    Order::Mark(reached) => {
-                        let _ = reached.send(());
-                        continue;
+    pub(super) fn start(end: End, outgoing: Outgoing) -> io::Result<Writer> {
+        let (stream, (queue, orders)) = (end.stream(), std_mpsc::channel());
+        let thread =
+            thread::Builder::new().name(format!("output {}", stream.0)).spawn(move || {
+                for order in orders {
+                    let bytes = match order {
+                        Order::Write(bytes) => bytes,
+                        Order::Mark(reached) => {
+                            let _ = reached.send(());
+                            continue;
+                        }
+                        Order::Close => {
+                            end.close();
+                            break;
+                        }
+                    };
+                    // A broken connection shows at its reading side.
+                    if let Err(errno) = write_all(end.as_fd(), &bytes) {
+                        let _ = outgoing.blocking_send(ClientFrame::OutputClosed(stream));
+                        return Err(errno);
                     }
-                };
-                // A broken connection shows at its reading side.
-                if let Err(errno) = write_all(descriptor(stream), &bytes) {
-                    let _ = outgoing.blocking_send(ClientFrame::OutputClosed(stream));
-                    return Err(errno);
+                    // At most a data frame's bytes: the length fits.
+                    let bytes = u32::try_from(bytes.len()).unwrap_or(0);
+                    let _ = outgoing.blocking_send(ClientFrame::Credit { stream, bytes });
                 }
-                // At most a data frame's bytes: the length fits.
-                let bytes = u32::try_from(bytes.len()).unwrap_or(0);
-                let _ = outgoing.blocking_send(ClientFrame::Credit { stream, bytes });
-            }
-            Ok(())
-        })?;
+                Ok(())
+            })?;
         Ok(Writer { queue, thread })
     }
 
     /// Queues bytes; they are dropped if the descriptor has been closed by its reader.
     pub(super) fn write(&self, bytes: ByteBuf) {
         let _ = self.queue.send(Order::Write(bytes));
+    }
+
+    /// Has the descriptor closed when what is queued is written.
+    pub(super) fn close(&self) {
+        let _ = self.queue.send(Order::Close);
     }
 
     /// Waits until what is queued is written, or never will be.
@@ -203,13 +261,6 @@ impl Writer {
             Err(Errno::PIPE | Errno::CONNRESET | Errno::BADF) => Ok(()),
             written => written,
         }
-    }
-}
-
-fn descriptor(stream: Stream) -> BorrowedFd<'static> {
-    match stream {
-        Stream::Stderr => stdio::stderr(),
-        Stream::Stdin | Stream::Stdout => stdio::stdout(),
     }
 }
 
