@@ -48,6 +48,8 @@ pub struct RestoreRequest {
     pub terminal: Option<TerminalRequest>,
     /// See [`RunRequest::has_one_output`](crate::RunRequest::has_one_output).
     pub has_one_output: bool,
+    /// See [`RunRequest::is_job`](crate::RunRequest::is_job).
+    pub is_job: bool,
     pub uid: u32,
     pub gid: u32,
     /// Supplementary ones.

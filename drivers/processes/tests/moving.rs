@@ -521,7 +521,13 @@ async fn a_restore_is_given_up_at_any_step(nodes: [&Processes; 2]) {
     for steps in 1_usize.. {
         let ((stdin, say), (hear, write)) = (harness::pair(), harness::pair());
         let streams = [stdin.into(), write.try_clone().unwrap().into(), write.into()];
-        let spec = RestoreSpec { streams, terminal: None, node: None, asker: Asker::default() };
+        let spec = RestoreSpec {
+            streams,
+            terminal: None,
+            is_job: false,
+            node: None,
+            asker: Asker::default(),
+        };
         let (sender, parts) = tokio::sync::mpsc::channel(image.len());
         image.iter().for_each(|part| sender.try_send(part.clone()).unwrap());
         drop(sender);

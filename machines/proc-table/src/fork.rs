@@ -17,10 +17,8 @@ impl ProcTable {
         self.begin(now);
         let pid = self.new_number();
         if let Ok(pid) = pid {
-            let group = spec.is_job.then_some((Pid::INIT, pid));
-            let parent = ParentLink { node: Some(self.config.node), group, ..ParentLink::ORPHAN };
             let process = Process {
-                parent,
+                parent: self.link_to_launcher(pid, spec.is_job),
                 terminal: spec.terminal,
                 credentials: spec.credentials,
                 comm: cut_comm(spec.comm),
@@ -37,6 +35,12 @@ impl ProcTable {
         }
         self.finish();
         pid
+    }
+
+    /// That of a job names a group of the root's session, so that its own is not orphaned.
+    pub(crate) fn link_to_launcher(&self, root: Pid, is_job: bool) -> ParentLink {
+        let group = is_job.then_some((Pid::INIT, root));
+        ParentLink { node: Some(self.config.node), group, ..ParentLink::ORPHAN }
     }
 
     /// Makes a child of `parent` (state Starting: signals for it are held). `exit_signal` goes to

@@ -101,6 +101,7 @@ impl ProcTable {
     /// Takes in processes of an image, whose numbers are claimed: the first is a root of this node, which leads a session and
     /// a group of its own, and each other one a child of one before it. Give them and their threads their host
     /// numbers next, then let them run. `terminal` is that of the first one's session. Those that were stopped run, too: send them SIGCONT.
+    /// `is_job`: see [`RootSpec::is_job`](crate::RootSpec::is_job).
     ///
     /// # Errors
     /// `EPROTO` if the records are not sound or one of their numbers is here; `EAGAIN` if the table is full.
@@ -109,6 +110,7 @@ impl ProcTable {
         now: Duration,
         records: Vec<ProcessRecord>,
         terminal: Option<ObjectId>,
+        is_job: bool,
     ) -> Result<(), Errno> {
         self.begin(now);
         let family = Family::of(&records).ok_or(Errno::EPROTO)?;
@@ -117,7 +119,7 @@ impl ProcTable {
         for record in records {
             let zombies: Vec<(Pid, Child)> = zombies_of(&record).cloned().collect();
             let (pid, sid) = (record.pid, record.sid);
-            self.revive_one(&family, record, terminal);
+            self.revive_one(&family, record, terminal, is_job);
             revived.push(pid);
             for (zombie, child) in zombies {
                 self.revive_zombie((pid, zombie), &family, &child, sid);
@@ -172,13 +174,19 @@ impl ProcTable {
         if has_room { Ok(()) } else { Err(Errno::EAGAIN) }
     }
 
-    fn revive_one(&mut self, family: &Family, record: ProcessRecord, terminal: Option<ObjectId>) {
+    fn revive_one(
+        &mut self,
+        family: &Family,
+        record: ProcessRecord,
+        terminal: Option<ObjectId>,
+        is_job: bool,
+    ) {
         let (pid, threads, node) = (record.pid, record.threads.clone(), self.config.node);
         let is_root = pid == family.root;
         let (pgid, sid) = family.place_of(&record).unwrap_or((pid, pid));
         let has_terminal = is_root || sid == family.root && record.terminal.is_some();
         let parent = match is_root {
-            true => ParentLink { node: Some(node), ..ParentLink::ORPHAN },
+            true => self.link_to_launcher(pid, is_job),
             false => self.link_to(record.parent.pid),
         };
         let mut process = Process::of_record(record, node);
@@ -205,7 +213,8 @@ impl ProcTable {
         process.comm = crate::fork::cut_comm(process.comm);
         process.threads = threads.iter().copied().collect();
         if is_root {
-            self.roots.insert(pid, Root { node, version: process.version, ran: None });
+            self.roots
+                .insert(pid, Root { node, version: process.version, ran: is_job.then_some(0) });
         }
         self.tombstones.remove(pid);
         self.processes.insert(pid, process);

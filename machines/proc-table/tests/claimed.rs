@@ -125,7 +125,7 @@ fn a_process_comes_back_on_another_node_while_its_numbers_rest() {
     assert_eq!(fabric.claim(1, pid, &[tid]), [Ok(Answer::Pid(tid))], "it is claimed");
 
     let back = &mut fabric.0[1];
-    back.revive(NOW, vec![record], None).expect("its numbers are its own");
+    back.revive(NOW, vec![record], None, false).expect("its numbers are its own");
     back.bind_host(NOW, pid, 200).expect("it starts");
     back.thread_bound(NOW, tid, 201).expect("it is new");
     fabric.deliver();
@@ -152,7 +152,7 @@ fn who_comes_back_leaves_no_children_to_strangers() {
     let back = &mut fabric.0[1];
     let stranger = back.spawn_root(NOW, RootSpec::default()).expect("a number");
     let record = ProcessRecord { reapers: vec![stranger], ..record };
-    back.revive(NOW, vec![record], None).expect("its numbers are its own");
+    back.revive(NOW, vec![record], None, false).expect("its numbers are its own");
     let child = back.fork(NOW, pid, 17).expect("a number");
     back.exited(NOW, pid, ExitStatus::Exited(0), Rusage::default());
     assert_eq!((back.parent(child), back.children_of(stranger)), (Some(Pid::INIT), vec![]));
@@ -272,8 +272,12 @@ fn a_family_comes_back_with_its_groups_and_zombies() {
         assert_eq!(fabric.claim(2, pid, &[pid]), [Ok(Answer::Done)]);
     }
     let back = &mut fabric.0[1];
-    assert_eq!(back.revive(NOW, vec![records[1].clone()], None), Ok(()), "alone it is a root");
-    assert_eq!(back.revive(NOW, records.clone(), None), Err(Errno::EPROTO), "one is here");
+    assert_eq!(
+        back.revive(NOW, vec![records[1].clone()], None, false),
+        Ok(()),
+        "alone it is a root"
+    );
+    assert_eq!(back.revive(NOW, records.clone(), None, false), Err(Errno::EPROTO), "one is here");
     let mut fabric = Fabric::new();
     for pid in [shell, one, two, below] {
         assert_eq!(fabric.claim(2, pid, &[pid]), [Ok(Answer::Done)]);
@@ -284,12 +288,16 @@ fn a_family_comes_back_with_its_groups_and_zombies() {
     for (of, stray) in [(0, shell), (2, shell), (2, two), (2, below), (2, one), (0, below)] {
         let mut forged = records.clone();
         forged[of].children.push((stray, running.clone()));
-        assert_eq!(back.revive(NOW, forged, None), Err(Errno::EPROTO), "{stray} in record {of}");
+        assert_eq!(
+            back.revive(NOW, forged, None, false),
+            Err(Errno::EPROTO),
+            "{stray} in record {of}"
+        );
     }
     let mut forged = records.clone();
     forged[2].death_signal = 200;
-    assert_eq!(back.revive(NOW, forged, None), Err(Errno::EPROTO), "no such signal");
-    back.revive(NOW, records, None).expect("all that they need is there");
+    assert_eq!(back.revive(NOW, forged, None, false), Err(Errno::EPROTO), "no such signal");
+    back.revive(NOW, records, None, false).expect("all that they need is there");
     for (pid, host) in [(shell, 200), (two, 201), (below, 202)] {
         back.bind_host(NOW, pid, host).expect("it starts");
     }

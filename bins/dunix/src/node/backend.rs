@@ -396,7 +396,7 @@ impl AdminBackend for Backend {
         let Ends { theirs, terminal, ours } =
             self.ends(request.terminal, request.has_one_output).await?;
         let asker = Asker { uid: request.uid, gid: request.gid, groups: request.groups };
-        let spec = RestoreSpec { streams: theirs, terminal, node, asker };
+        let spec = RestoreSpec { streams: theirs, terminal, is_job: request.is_job, node, asker };
         let restored = self.processes.restore(spec, parts).await;
         let (handle, refusal) = restored.map_err(|error| images::not_restored(&error))?;
         let (pid, here) = (handle.pid, self.config.node);

@@ -22,6 +22,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("run_takes_named_descriptors_along", run_takes_named_descriptors_along),
     Scenario::new("run_waits_for_a_filter_of_its_output", run_waits_for_a_filter_of_its_output),
     Scenario::new("errors_are_led_away_from_a_terminal", errors_are_led_away_from_a_terminal),
+    Scenario::new("what_is_restored_is_a_job_too", what_is_restored_is_a_job_too),
     Scenario::new("a_run_is_a_job_of_the_caller_s_shell", a_run_is_a_job_of_the_caller_s_shell),
     Scenario::new("run_relays_input", run_relays_input),
     Scenario::new("unknown_node_is_named", unknown_node_is_named),
@@ -462,6 +463,30 @@ for node, tidies in ('n1', ''), ('n2', ''), ('n1', 'tidy'), ('n2', 'tidy'):
     assert os.wait()[1] == 0
 "#;
     expect(&in_caller_s_python(lab, SCRIPT)?, 0, "")
+}
+
+fn what_is_restored_is_a_job_too(lab: &Lab) -> Verdict {
+    const SCRIPT: &str = r#"
+import os, pty, signal, subprocess, sys, tempfile
+dunix, folder = sys.argv[1:], tempfile.TemporaryDirectory()
+image = folder.name + '/image'
+PROGRAM = 'echo $$; while read line; do echo has $line; done; exit 7'
+run = subprocess.Popen([*dunix, 'run', 'sh', '-c', PROGRAM], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+subprocess.run([*dunix, 'checkpoint', '--stop', run.stdout.readline().strip(), image], check=True)
+run.wait()
+def wait_for(text, shown=b''):
+    while not shown.endswith(text.encode()): shown += os.read(master, 1)
+signal.signal(signal.SIGTSTP, signal.SIG_DFL)
+for node in 'n1', 'n2':
+    shell, master = pty.fork()
+    if shell == 0:
+        os.execlp('bash', 'bash', '-c', 'set -m; "$@"; echo stopped $?; fg >/dev/null; echo ended $?', '-', *dunix, 'restore', '--node', node, image)
+    for key, text in ('a\r', 'has a'), ('\x1a', 'stopped 148'), ('b\r', 'has b'), ('\4', 'ended 7'):
+        os.write(master, key.encode()), wait_for(text)
+    assert os.wait()[1] == 0
+"#;
+    let outcome = in_caller_s_python(lab, SCRIPT)?;
+    if outcome.status == Some(0) { Ok(()) } else { Err(outcome.to_string()) }
 }
 
 /// bash(1), "SIGNALS": it goes on if the program has handled ^C, or if none was typed.

@@ -46,6 +46,7 @@ fn restore_in(fabric: &Fabric, args: &RestoreArgs) -> Result<ExitStatus, Failure
         node: args.node.clone(),
         terminal: wanted,
         has_one_output: streams::has_one_output(with_terminal),
+        is_job: with_terminal && terminal::is_job(),
         uid: geteuid().as_raw(),
         gid: getegid().as_raw(),
         groups: groups.iter().map(|group| group.as_raw()).collect(),

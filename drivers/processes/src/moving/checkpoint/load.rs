@@ -61,6 +61,8 @@ pub struct RestoreSpec {
     pub streams: [OwnedFd; 3],
     /// The session's controlling terminal, if the streams are its.
     pub terminal: Option<ObjectId>,
+    /// See [`RunSpec::is_job`](crate::RunSpec::is_job).
+    pub is_job: bool,
     /// Where it is to stay.
     pub node: Option<NodeId>,
     pub asker: rights::Asker,
@@ -446,7 +448,7 @@ impl Node {
         listeners.listen(self).await?;
         let users: Vec<u32> = coming.iter().flat_map(|one| users_of(&one.record)).collect();
         self.borrow_room_for(&users).await.map_err(|_| no_room())?;
-        Ok(self.let_in(coming, &users, spec.terminal)?)
+        Ok(self.let_in(coming, &users, spec)?)
     }
 
     /// Makes ready the next process of an image; returns what follows it there.
@@ -552,7 +554,7 @@ impl Node {
         self: &Arc<Node>,
         mut coming: Vec<Coming>,
         users: &[u32],
-        terminal: Option<ObjectId>,
+        &RestoreSpec { terminal, is_job, .. }: &RestoreSpec,
     ) -> Result<RunHandle, Refusal> {
         let pid = coming.first().ok_or(Refusal::Protocol)?.record.pid;
         let records = coming.iter().map(|one| one.record.clone()).collect();
@@ -567,7 +569,7 @@ impl Node {
             if state.lacks_room_for(users).is_some() {
                 return Err(no_room());
             }
-            let revived = state.table.revive(now, records, terminal);
+            let revived = state.table.revive(now, records, terminal, is_job);
             revived.map_err(|errno| Refusal::Host { errno, doing: "making it a process".into() })?;
             state.roots.insert(pid, launcher);
             for Coming { record, arrival, .. } in &mut coming {
