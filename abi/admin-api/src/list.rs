@@ -39,6 +39,19 @@ pub struct NodeInfo {
     pub traffic: Traffic,
 }
 
+impl NodeInfo {
+    /// The node that a user means: by its name, its member's number, or the name of a machine that has no other.
+    #[must_use]
+    pub fn find<'a>(nodes: &'a [NodeInfo], name: &str) -> Option<&'a NodeInfo> {
+        let number = name.parse::<u32>();
+        let mut of_machine = nodes.iter().filter(|node| !name.is_empty() && node.machine == name);
+        let by_name = nodes.iter().find(|node| node.name == name);
+        by_name
+            .or_else(|| nodes.iter().find(|node| number == Ok(node.id.member())))
+            .or_else(|| of_machine.next().filter(|_| of_machine.next().is_none()))
+    }
+}
+
 /// Bytes that a node's daemon has exchanged with its peers.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Traffic {

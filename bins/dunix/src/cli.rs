@@ -146,7 +146,7 @@ pub struct RunArgs {
 /// Where a program runs.
 #[derive(Clone, Debug, Args)]
 pub struct PlaceArgs {
-    /// Run it on this node (a name or number of `dunix nodes`)
+    /// Run it on this node (a name, number or machine of `dunix nodes`)
     #[arg(long, short = 'n', value_name = "NODE", group = "where")]
     pub node: Option<String>,
     /// Run it on the node where this process runs now
@@ -276,11 +276,15 @@ Examples:
   dunix ps                        every process, by PID
   dunix ps --node n2 --sort cpu   what node n2 works on
   dunix ps --tree                 parents and children
+  dunix ps --tree 4711            where one job's processes run
   dunix ps --watch                again every 2 seconds
   dunix ps --json | jq '.[].pid'")]
 pub struct PsArgs {
     #[command(flatten)]
     pub list: ListArgs,
+    /// Only these processes; with --tree, and what descends from them. Exits with 1 if none is there
+    #[arg(value_name = "PID", value_parser = pid)]
+    pub pids: Vec<Pid>,
     /// Only processes on this node
     #[arg(long, short = 'n', value_name = "NODE")]
     pub node: Option<String>,
@@ -403,7 +407,7 @@ pub struct MoveArgs {
     /// PID of the fabric, as `dunix ps` shows it
     #[arg(value_parser = pid)]
     pub pid: Pid,
-    /// Where to (a name or number of `dunix nodes`)
+    /// Where to (a name, number or machine of `dunix nodes`)
     pub node: String,
     /// Send all memory before it runs there (pre-copy): a longer stop if it writes much, no time in which two nodes are needed
     #[arg(long)]
@@ -482,7 +486,7 @@ Examples:
 
 Exit status: as of `dunix run`. 125 if the process cannot come back, with the reason.")]
 pub struct RestoreArgs {
-    /// Where it is to move at once, and stay (a name or number of `dunix nodes`); it has to fit on this machine's node, too
+    /// Where it is to move at once, and stay (a name, number or machine of `dunix nodes`); it has to fit on this machine's node, too
     #[arg(long, short = 'n', value_name = "NODE")]
     pub node: Option<String>,
     /// Whether the program gets a terminal in the place of its standard streams
@@ -535,7 +539,7 @@ Examples:
 Messages of topic `files` are the tree's: requests to its authority, and recalls from it. Those of topic
 `volumes` are the same for volumes, those of topic `locks` are questions about locks. The node itself counts as a peer for what it asks itself.")]
 pub struct MetricsArgs {
-    /// The node (a name or number of `dunix nodes`) [default: the one that answers]
+    /// The node (a name, number or machine of `dunix nodes`) [default: the one that answers]
     #[arg(long, short = 'n', value_name = "NODE")]
     pub node: Option<String>,
 }

@@ -42,6 +42,17 @@ fn ps_lists_every_process_by_pid() {
 }
 
 #[test]
+fn ps_lists_those_that_are_named() {
+    let fabric = Fabric::start("ps-pids");
+    let lines = |arguments: &[&str]| stdout(&fabric.output(arguments)).lines().count();
+    assert_eq!(lines(&["ps", "4711", "9999", "77"]), 3);
+    // All are children of process 1.
+    assert_eq!((lines(&["ps", "--tree", "1"]), lines(&["ps", "--tree", "4711"])), (1002, 2));
+    let output = fabric.output(&["ps", "77"]);
+    assert_eq!((output.status.code(), &*stderr(&output)), (Some(1), "dunix: no such process\n"));
+}
+
+#[test]
 fn ps_names_the_nodes_if_one_is_unknown() {
     let fabric = Fabric::start("ps-node");
     let output = fabric.output(&["ps", "--node", "n7"]);

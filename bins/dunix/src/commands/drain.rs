@@ -3,7 +3,6 @@
 use super::{
     Failure, away,
     moving_tree::{How, move_all},
-    nodes::find,
     table,
 };
 use crate::{
@@ -41,7 +40,7 @@ async fn drain(fabric: &Fabric, args: &DrainArgs) -> Result<(), Failure> {
     };
     client::drain(fabric, meant.clone(), !args.undo).await?;
     let nodes = client::nodes(fabric).await?;
-    let Some(node) = find(&nodes, &meant) else {
+    let Some(node) = NodeInfo::find(&nodes, &meant) else {
         return Err(Failure::failed(format!("node {meant} is gone")));
     };
     let name = table::printable(&node.name);
@@ -147,7 +146,7 @@ async fn settled(fabric: &Fabric, name: &str) -> Result<Option<NodeInfo>, Failur
     let (mut least, mut since) = (u32::MAX, Instant::now());
     loop {
         let nodes = client::nodes(fabric).await?;
-        let node = find(&nodes, name).cloned();
+        let node = NodeInfo::find(&nodes, name).cloned();
         // Neither its objects nor its processes are listed then.
         let is_silent = node.as_ref().is_some_and(|node| node.state == NodeState::Suspect);
         let kept = if is_silent { u32::MAX } else { node.as_ref().map_or(0, |it| it.kept_objects) };
@@ -199,8 +198,9 @@ impl Places {
         let mut open = Places::of(&nodes).0;
         if open.is_empty() {
             // What they have been sent may make them slow to answer.
-            let is_slow =
-                |name: &str| find(&nodes, name).is_some_and(|it| it.state == NodeState::Suspect);
+            let is_slow = |name: &str| {
+                NodeInfo::find(&nodes, name).is_some_and(|it| it.state == NodeState::Suspect)
+            };
             open.extend(self.0.iter().filter(|known| is_slow(&known.0)).cloned());
         }
         if open.is_empty() {

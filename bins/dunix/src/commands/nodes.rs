@@ -102,10 +102,3 @@ fn coordinate(node: &NodeInfo) -> String {
     let [x, y, height] = node.coordinate_us.map(|us| f64::from(us / 100) / 10.0);
     format!("{x:.1},{y:.1}+{height:.1}")
 }
-
-/// Finds a node by its name or its member's number, which all of its lives have.
-pub(super) fn find<'a>(nodes: &'a [NodeInfo], name: &str) -> Option<&'a NodeInfo> {
-    let number = name.parse::<u32>();
-    let by_name = nodes.iter().find(|node| node.name == name);
-    by_name.or_else(|| nodes.iter().find(|node| number == Ok(node.id.member())))
-}

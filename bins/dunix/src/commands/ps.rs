@@ -23,6 +23,13 @@ pub async fn run(fabric: &Fabric, args: &PsArgs) -> Result<(), Failure> {
     table::show(&args.list, || async {
         let (nodes, mut processes) =
             tokio::try_join!(client::nodes(fabric), client::processes(fabric))?;
+        if !args.pids.is_empty() {
+            let chosen = chosen(&processes, args);
+            processes.retain(|process| chosen.contains(&process.pid));
+            if processes.is_empty() {
+                return Err(Failure::failed("no such process"));
+            }
+        }
         if let Some(name) = &args.node {
             let node = find_node(&nodes, name)?;
             processes.retain(|process| process.node == node);
@@ -49,9 +56,22 @@ pub async fn run(fabric: &Fabric, args: &PsArgs) -> Result<(), Failure> {
     .await
 }
 
-/// Finds a node by name or number; the error lists the nodes.
+/// Those that are named and, in a tree, their descendants.
+fn chosen(processes: &[ProcessInfo], args: &PsArgs) -> BTreeSet<Pid> {
+    let mut chosen = BTreeSet::from_iter(args.pids.iter().copied());
+    if args.tree {
+        for (_, process) in in_tree_order(processes) {
+            if chosen.contains(&process.ppid) {
+                chosen.insert(process.pid);
+            }
+        }
+    }
+    chosen
+}
+
+/// Finds a node as [`NodeInfo::find`] does; the error lists the nodes.
 fn find_node(nodes: &[NodeInfo], name: &str) -> Result<NodeId, Failure> {
-    super::nodes::find(nodes, name).map(|node| node.id).ok_or_else(|| {
+    NodeInfo::find(nodes, name).map(|node| node.id).ok_or_else(|| {
         let names: Vec<&str> = nodes.iter().map(|node| node.name.as_str()).collect();
         Failure::failed(format!("no node {name}; there are {}", names.join(", ")))
     })

@@ -11,7 +11,7 @@ use crate::{
     admin::{client, discovery::Fabric},
     cli::{ListArgs, VolumeArgs, VolumeCommand, VolumeCreateArgs, VolumeStatusArgs},
 };
-use dunix_admin_api::{NodeState, VolumeInfo, VolumeRequest, VolumeSource};
+use dunix_admin_api::{NodeInfo, NodeState, VolumeInfo, VolumeRequest, VolumeSource};
 use dunix_ids::NodeId;
 use dunix_lab::Sharing;
 use std::{
@@ -201,7 +201,7 @@ fn connect(address: &str) -> Result<OwnedFd, Failure> {
 async fn node_here(fabric: &mut Fabric, name: Option<&str>) -> Result<NodeId, Failure> {
     let nodes = client::nodes(fabric).await?;
     let found = match name {
-        Some(name) => super::nodes::find(&nodes, name),
+        Some(name) => NodeInfo::find(&nodes, name),
         None => nodes.iter().find(|node| node.answering),
     };
     let Some(node) = found else {

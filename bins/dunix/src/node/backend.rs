@@ -107,21 +107,19 @@ impl Backend {
     }
 
     async fn find_node(&self, name: &str) -> Result<NodeId, AdminError> {
-        // One that is still starting is linked, but not listed.
-        if let Some(node) = self.overview.find(name)
-            && (self.processes.takes_programs(node)
-                || self.overview.nodes().await.iter().any(|it| it.id == node))
-        {
+        let linked = self.overview.find(name);
+        if let Some(node) = linked.filter(|node| self.processes.takes_programs(*node)) {
             return Ok(node);
         }
-        Err(self.no_such_node(name).await)
-    }
-
-    async fn no_such_node(&self, name: &str) -> AdminError {
+        // One that is still starting is linked, but not listed.
         let nodes = self.overview.nodes().await;
-        let names: Vec<&str> = nodes.iter().map(|node| node.name.as_str()).collect();
-        let message = format!("no node {name}; there are {}", names.join(", "));
-        AdminError::new(ErrorKind::NoSuchNode, message)
+        let listed = linked.filter(|node| nodes.iter().any(|it| it.id == *node));
+        let of_machine = || NodeInfo::find(&nodes, name).filter(|node| node.machine == name);
+        listed.or_else(|| Some(of_machine()?.id)).ok_or_else(|| {
+            let names: Vec<&str> = nodes.iter().map(|node| node.name.as_str()).collect();
+            let message = format!("no node {name}; there are {}", names.join(", "));
+            AdminError::new(ErrorKind::NoSuchNode, message)
+        })
     }
 
     async fn start(

@@ -117,3 +117,20 @@ fn commands_say_that_the_first_node_is_away() {
     two.end();
     three.end();
 }
+
+/// Those of the tests have one host name.
+#[test]
+fn a_machine_s_name_is_that_of_its_only_node() {
+    let link = Link::new(2);
+    let keys = Keys::new("by-machine", 2);
+    let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    let run = ["run", "--node", &host, "grep", "Node", "/proc/self/status"];
+    let one = up(&link, &keys, 1);
+    assert_eq!(one.dunix(&run), "Node:\tn1\n");
+    assert!(one.dunix(&["ps", "--node", &host]).contains("COMMAND"));
+    let two = up(&link, &keys, 2);
+    let output = two.command(&run).output().expect("nsenter runs");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("no node"), "{output:?}");
+    two.end();
+    one.end();
+}

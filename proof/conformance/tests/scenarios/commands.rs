@@ -485,8 +485,7 @@ for node in 'n1', 'n2':
         os.write(master, key.encode()), wait_for(text)
     assert os.wait()[1] == 0
 "#;
-    let outcome = in_caller_s_python(lab, SCRIPT)?;
-    if outcome.status == Some(0) { Ok(()) } else { Err(outcome.to_string()) }
+    expect(&in_caller_s_python(lab, SCRIPT)?, 0, "")
 }
 
 /// bash(1), "SIGNALS": it goes on if the program has handled ^C, or if none was typed.
