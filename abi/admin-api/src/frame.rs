@@ -4,7 +4,7 @@ use crate::{
     AdminError, CheckpointOutcome, CheckpointRequest, Event, ExitStatus, Explanation,
     FRAME_BYTES_MAX, KillTarget, LimitInfo, LimitRequest, LogPart, MoveOutcome, MoveRequest,
     NodeInfo, ProcessInfo, QuotaInfo, QuotaRequest, RestoreRequest, RunRequest, Stream,
-    TerminalSize, VolumeInfo, VolumeRequest, VolumeSource,
+    TerminalSize, User, VolumeInfo, VolumeRequest, VolumeSource,
 };
 use alloc::{boxed::Box, string::String, vec::Vec};
 use dunix_ids::{NodeId, Pid};
@@ -67,6 +67,8 @@ pub enum Request {
     Expose {
         port: u16,
     },
+    /// The connection whose descriptor follows is of this user of the machine, and is to be served with his rights. Only root can say so.
+    Introduce(User),
 }
 
 /// From the client.

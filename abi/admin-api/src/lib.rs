@@ -12,9 +12,9 @@
 //!                              <- Image*, ImageEnd                                (Request::Checkpoint)
 //!   ImageDurable, to stop it ->
 //!                              <- Checkpointed
-//!                              <- TakesDescriptor                                (Request::Share)
+//!                              <- TakesDescriptor                                (Request::Share, Introduce)
 //!   a byte, with a descriptor ->
-//!                              <- Done
+//!                              <- Done                                           (Request::Share)
 //!                              <- Failed                                          (any request)
 //! ```
 //!
@@ -59,7 +59,7 @@ pub use peer::{Answering, PeerCall, PeerReply, SubscribeEvents};
 pub use quota::{QuotaInfo, QuotaRequest};
 pub use run::{
     Direction, ExitStatus, KillTarget, Placement, RunRequest, Stream, TerminalModes,
-    TerminalRequest, TerminalSize,
+    TerminalRequest, TerminalSize, User,
 };
 pub use volume::{VolumeInfo, VolumeRequest, VolumeSource};
 

@@ -15,6 +15,8 @@ pub struct RunRequest {
     pub env: Vec<ByteBuf>,
     /// Absolute path of the working directory.
     pub cwd: ByteBuf,
+    /// Whose it is. Only root has a say in that.
+    pub user: User,
     /// File creation mask.
     pub umask: u32,
     /// Nice value; for one below what its node may give, the program has the node's.
@@ -50,6 +52,15 @@ impl RunRequest {
         let others = self.env.iter().filter(|entry| !entry.starts_with(b"DUNIX_PLACE="));
         others.cloned().chain([ByteBuf::from(wish)]).collect()
     }
+}
+
+/// A user with his groups, as guests number them; root by default.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct User {
+    pub uid: u32,
+    pub gid: u32,
+    /// Supplementary ones.
+    pub groups: Vec<u32>,
 }
 
 /// Where a program runs.

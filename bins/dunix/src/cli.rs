@@ -170,16 +170,15 @@ pub struct PlaceArgs {
 #[derive(Debug, Args)]
 #[command(after_long_help = "\
 Examples:
-  dunix shell                 root's
+  dunix shell                 your own
   dunix shell alice           a user's of the fabric
   dunix shell --node n2       on a certain node
   echo hostname | dunix shell --spread")]
 pub struct ShellArgs {
     #[command(flatten)]
     pub place: PlaceArgs,
-    /// Whose, by the fabric's /etc/passwd
-    #[arg(default_value = "root")]
-    pub user: OsString,
+    /// Whose, by the fabric's /etc/passwd [default: yours]
+    pub user: Option<OsString>,
 }
 
 /// Ask for a name and a password, and start the user's shell in the fabric
@@ -201,8 +200,13 @@ impl ShellArgs {
     /// The same as a program to run: su(1) knows users, homes and shells.
     #[must_use]
     pub fn as_run(&self) -> RunArgs {
+        let own = nix::unistd::geteuid();
+        let is_own = |name: &OsString| matches!(nix::unistd::User::from_uid(own), Ok(Some(user)) if *name == *user.name);
+        if !own.is_root() && self.user.as_ref().is_none_or(is_own) {
+            return own_shell(&self.place);
+        }
         let words = ["su", "--whitelist-environment", "COLORTERM,LANG,LC_ALL", "--login"];
-        let command = words.into_iter().map(OsString::from).chain([self.user.clone()]);
+        let command = words.into_iter().map(OsString::from).chain(self.user.clone());
         RunArgs { is_wrapper: true, ..fresh(&self.place, When::Auto, command.collect()) }
     }
 }
@@ -214,6 +218,14 @@ impl LoginArgs {
         let command = [OsString::from("login")].into_iter().chain(self.user.clone());
         fresh(&self.place, When::Always, command.collect())
     }
+}
+
+/// The login shell of who is not root: su(1) would ask him for a password.
+fn own_shell(place: &PlaceArgs) -> RunArgs {
+    let command = ["/bin/sh", "-c", r#"cd; exec "${SHELL:-/bin/sh}" -l"#];
+    let mut run = fresh(place, When::Auto, command.map(OsString::from).into());
+    run.env.extend(["HOME", "LOGNAME", "SHELL", "USER"].map(OsString::from));
+    run
 }
 
 /// A program that knows nothing of the caller but the terminal and the language.
@@ -576,6 +588,12 @@ fn size(text: &str) -> Result<u64, String> {
         Some(bytes @ 4096..) => Ok(bytes),
         _ => Err("expected 4096 bytes or more, such as 512M or 2G".to_owned()),
     }
+}
+
+/// Reads a group of this machine, by its name or number.
+fn group(text: &str) -> Result<u32, String> {
+    let named = nix::unistd::Group::from_name(text).ok().flatten().map(|group| group.gid.as_raw());
+    named.or_else(|| text.parse().ok()).ok_or_else(|| "this machine has no such group".to_owned())
 }
 
 /// Reads this process's command line.

@@ -459,5 +459,5 @@ fn who_is_not_root_is_told_to_be() {
     let output =
         ps.arg("ps").env_clear().env("DUNIX_RUN_DIR", &fabric.run_dir).uid(1000).output().unwrap();
     let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.code() == Some(125) && said.ends_with("run dunix as root\n"), "{said}");
+    assert!(output.status.code() == Some(125) && said.contains("run dunix as root"), "{said}");
 }

@@ -9,7 +9,7 @@ use crate::node::{Node, Pending};
 use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_linux::Errno;
 use dunix_proc_table::KillTarget;
-use dunix_wire::processes::{ExitStatus, ProcessSummary, Refusal, RunState};
+use dunix_wire::processes::{ExitStatus, ProcessSummary, Refusal, RunState, Sender, SignalRequest};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::{broadcast, oneshot};
@@ -133,10 +133,25 @@ impl Processes {
     /// # Errors
     /// `ESRCH` without a target, `EINVAL` for no signal, `EIO` if the home cannot be reached.
     pub async fn signal(&self, target: KillTarget, signal: u8) -> Result<(), Errno> {
+        self.signal_as((0, None), target, signal).await
+    }
+
+    /// The same with the rights of a user, who may be in a session.
+    ///
+    /// # Errors
+    /// As [`Processes::signal`]; `EPERM`.
+    pub async fn signal_as(
+        &self,
+        (uid, sid): (u32, Option<Pid>),
+        target: KillTarget,
+        signal: u8,
+    ) -> Result<(), Errno> {
+        let sender = Sender { pid: None, uid, euid: uid, is_privileged: uid == 0, sid };
+        let request = SignalRequest { sender, ..SignalRequest::of_fabric(signal) };
         let (sender, answer) = oneshot::channel();
         self.0.with(|state, now| {
             let token = state.expect_reply(Pending::Daemon(sender));
-            state.table.kill_by_fabric(now, Some(token), target, signal);
+            state.table.kill_for(now, token, target, request);
         });
         match answer.await {
             Ok(Ok(_)) => Ok(()),

@@ -182,7 +182,7 @@ impl Node {
     }
 
     fn begin_root(&self, run: &RunSpec) -> Result<RunHandle, RunError> {
-        let credentials = Credentials::of_user(run.uid);
+        let credentials = Credentials { gids: [run.gid; 3], ..Credentials::of_user(run.uid) };
         let name = run.program.rsplit(|&b| b == b'/').next().unwrap_or(&[]);
         let comm = String::from_utf8_lossy(name).chars().take(15).collect();
         let root = RootSpec {

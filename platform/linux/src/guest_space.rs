@@ -72,13 +72,16 @@ pub struct GuestSpaceConfig {
     pub processes: Option<String>,
 }
 
+/// How many users, and groups, a fabric has.
+pub const GUEST_IDS: u32 = 65536;
+
 impl Default for GuestSpaceConfig {
     fn default() -> Self {
         Self {
             tree: "/tree".into(),
             source: TreeSource::Server,
             id_first: 65536,
-            ids: 65536,
+            ids: GUEST_IDS,
             shm_bytes_max: 4 << 30,
             clock_zero_s: None,
             looked_at: Vec::new(),

@@ -73,7 +73,7 @@ decodable! {
         ProcessState Explanation DescriptorInfo MoveRequest MoveOutcome Moved MoveRefused NodeConfig
         Root PeerCall PeerReply SubscribeEvents Answering RunRequest Placement TerminalSize Stream Direction ExitStatus
         KillTarget VolumeRequest VolumeInfo VolumeSource LimitRequest LimitInfo QuotaRequest QuotaInfo
-        LogPart TerminalRequest TerminalModes
+        LogPart User TerminalRequest TerminalModes
     }
 }
 

@@ -58,5 +58,5 @@ pub use roles::run_role;
 pub use set_ids::{SET_IDS_FILE, SetIdProgram};
 pub use shared::{Sharing, open_for_node, share_lastingly};
 pub use state::STORE_DIRECTORY;
-pub use state::sweep;
+pub use state::{door_of, sweep};
 pub use watch::LabEnd;

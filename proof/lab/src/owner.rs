@@ -151,6 +151,16 @@ impl Lab {
         &self.nodes
     }
 
+    /// Makes a [socket](crate::door_of) to which the members of a group of this machine may connect. It is removed with the lab.
+    ///
+    /// # Errors
+    /// If the lab has ended, or the host refuses.
+    pub fn listen_for(&self, group: u32) -> Result<UnixListener, LabError> {
+        let parts = self.shared.lock();
+        let made = parts.as_ref().ok_or(LabError::Abandoned)?.state.listen_for(group);
+        made.map_err(LabError::step("make the socket for users"))
+    }
+
     /// Unplugs a node: nothing passes between it and the others until [`Lab::mend`].
     ///
     /// # Errors

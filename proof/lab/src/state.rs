@@ -1,7 +1,7 @@
 //! What a lab leaves on the host while it runs, and its removal.
 //!
 //! `/run/dunix/<lab>/` holds the nodes' sockets and the manifest, `/var/lib/dunix/<lab>/` logs and
-//! what guests write. The manifest names both and the cgroups, and is written before anything else
+//! what guests write; `/run/dunix/<lab>.sock` is for other users than root. The manifest names both and the cgroups, and is written before anything else
 //! is made. The lock on the first directory says that somebody looks after the lab: its owner, or
 //! its janitor. Whoever gets the lock of a lab that they did not make may remove it.
 
@@ -17,7 +17,8 @@ use serde::{Deserialize, Serialize};
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind};
 use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt, chown};
+use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -82,6 +83,7 @@ impl Manifest {
             outcome = outcome.and(cgroup::kill_and_remove(group, deadline));
         }
         outcome = outcome.and(remove_store(&self.store_directory()));
+        outcome = outcome.and(unless_gone(fs::remove_file(door_of(&self.run_directory()))));
         // Last, since it holds the manifest and the lock.
         outcome = outcome.and(remove_directory(&self.run_directory()));
         for parent in [STORE_DIRECTORY, RUN_DIRECTORY] {
@@ -110,6 +112,12 @@ pub(crate) fn end_connections(namespaces: Vec<OwnedFd>) {
             Err(error) => eprintln!("dunix: a node's tree may keep its daemon: {error}"),
         }
     }
+}
+
+/// Where the socket for users is that belongs to a lab's directory of sockets.
+#[must_use]
+pub fn door_of(run: &Path) -> PathBuf {
+    run.with_extension("sock")
 }
 
 /// The name of a lab's cgroup.
@@ -156,6 +164,19 @@ impl State {
     /// The socket of a node.
     pub(crate) fn socket(&self, node: u32) -> PathBuf {
         self.manifest.run_directory().join(format!("n{node}.sock"))
+    }
+
+    /// Makes the socket for users, to which the members of a group may connect.
+    pub(crate) fn listen_for(&self, group: u32) -> io::Result<UnixListener> {
+        let run = self.manifest.run_directory();
+        // Where nobody gets at it before it has its mode.
+        let fresh = run.join("door.new");
+        let listener = UnixListener::bind(&fresh)?;
+        chown(&fresh, None, Some(group))?;
+        fs::set_permissions(&fresh, fs::Permissions::from_mode(0o660))?;
+        fs::set_permissions(RUN_DIRECTORY, fs::Permissions::from_mode(0o755))?;
+        fs::rename(fresh, door_of(&run))?;
+        Ok(listener)
     }
 
     /// The log of a node.

@@ -2,7 +2,7 @@
 //!
 //! Everything is read from outside: /proc, the mounts, the cgroups, the state directories.
 
-use crate::state::{RUN_DIRECTORY, STORE_DIRECTORY, group_name};
+use crate::state::{RUN_DIRECTORY, STORE_DIRECTORY, door_of, group_name};
 use dunix_linux::cgroup;
 use std::collections::BTreeSet;
 use std::fs;
@@ -70,12 +70,13 @@ impl Traces {
         left
     }
 
-    /// The lab's directories that exist.
+    /// The lab's directories and sockets that exist.
     #[must_use]
     pub fn paths(&self) -> Vec<PathBuf> {
         let state =
             [RUN_DIRECTORY, STORE_DIRECTORY].map(|parent| Path::new(parent).join(&self.name));
-        let mut found: Vec<PathBuf> = state.into_iter().collect();
+        let mut found = vec![door_of(&state[0])];
+        found.extend(state);
         for hierarchy in cgroup::hierarchies().unwrap_or_default() {
             found.push(hierarchy.base.join(group_name(&self.name)));
         }

@@ -17,15 +17,20 @@ use tokio::sync::{mpsc, oneshot};
 pub trait AdminBackend: Send + Sync + 'static {
     /// Resolves once the node serves (knows its peers, has its tree mounted).
     fn ready(&self) -> impl Future<Output = Result<(), AdminError>> + Send;
+    /// Whom it serves, if not the machine's root.
+    fn user(&self) -> Option<u32> {
+        None
+    }
     /// Lists every node, in any order.
     fn nodes(&self) -> impl Future<Output = Result<Vec<NodeInfo>, AdminError>> + Send;
     /// Lists every process, in any order. A node that does not answer is left out.
     fn processes(&self) -> impl Future<Output = Result<Vec<ProcessInfo>, AdminError>> + Send;
     /// Tells all that is known of a process.
     fn explain(&self, pid: Pid) -> impl Future<Output = Result<Explanation, AdminError>> + Send;
-    /// Sends a signal; 0 only checks.
+    /// Sends a signal with the rights of a user (kill(2)); 0 only checks.
     fn kill(
         &self,
+        uid: u32,
         target: KillTarget,
         signal: u8,
     ) -> impl Future<Output = Result<(), AdminError>> + Send;

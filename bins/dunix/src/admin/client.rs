@@ -8,7 +8,7 @@ use super::{
 use dunix_admin_api::{
     AdminError, ClientFrame, Event, Explanation, KillTarget, LimitInfo, LimitRequest, LogPart,
     MoveOutcome, MoveRequest, NodeInfo, ProcessInfo, QuotaInfo, QuotaRequest, Request, ServerFrame,
-    VERSION, VolumeInfo, VolumeRequest, VolumeSource,
+    User, VERSION, VolumeInfo, VolumeRequest, VolumeSource,
 };
 use dunix_ids::{NodeId, Pid};
 use std::{io, os::fd::BorrowedFd, path::Path, time::Duration};
@@ -128,7 +128,7 @@ impl Connection {
 
 fn describe(socket: &Path, error: &io::Error) -> String {
     match error.kind() {
-        io::ErrorKind::PermissionDenied => "permission denied; run dunix as root".to_owned(),
+        io::ErrorKind::PermissionDenied => super::discovery::DENIED.to_owned(),
         _ => format!("{}: {error}", socket.display()),
     }
 }
@@ -274,14 +274,7 @@ pub async fn share(
     source: VolumeSource,
     shared: BorrowedFd<'_>,
 ) -> Result<(), ClientError> {
-    let request = Request::Share { name, source };
-    let mut connection = Connection::open(fabric, request).await?;
-    match connection.next_in_time().await? {
-        ServerFrame::TakesDescriptor => {
-            descriptor::send(connection.output.as_ref(), shared).await?;
-        }
-        _ => return Err(unexpected()),
-    }
+    let mut connection = open_with(fabric, Request::Share { name, source }, shared).await?;
     match connection.next_within(VOLUME_SECONDS_MAX).await? {
         ServerFrame::Done => Ok(()),
         _ => Err(unexpected()),
@@ -294,14 +287,30 @@ pub async fn expose(
     port: u16,
     listener: BorrowedFd<'_>,
 ) -> Result<Exposed, ClientError> {
-    let mut connection = Connection::open(fabric, Request::Expose { port }).await?;
+    open_with(fabric, Request::Expose { port }, listener).await.map(Exposed)
+}
+
+/// Has the node serve a connection of a user of this machine.
+pub async fn introduce(
+    fabric: &Fabric,
+    user: User,
+    his: BorrowedFd<'_>,
+) -> Result<(), ClientError> {
+    open_with(fabric, Request::Introduce(user), his).await.map(drop)
+}
+
+/// Asks for what a descriptor has to follow.
+async fn open_with(
+    fabric: &Fabric,
+    request: Request,
+    fd: BorrowedFd<'_>,
+) -> Result<Connection, ClientError> {
+    let mut connection = Connection::open(fabric, request).await?;
     match connection.next_in_time().await? {
-        ServerFrame::TakesDescriptor => {
-            descriptor::send(connection.output.as_ref(), listener).await?;
-            Ok(Exposed(connection))
-        }
-        _ => Err(unexpected()),
+        ServerFrame::TakesDescriptor => descriptor::send(connection.output.as_ref(), fd).await?,
+        _ => return Err(unexpected()),
     }
+    Ok(connection)
 }
 
 /// A port that is open to others.

@@ -1,5 +1,6 @@
 //! Which fabrics this machine takes part in: directories below the run directory, each with one
 //! socket a node (`n1.sock`, `n2.sock`, ...). A socket that refuses connections is a dead node's.
+//! Who may not look into such a directory has the [door](super::door) beside it (`NAME.sock`), if there is one.
 
 use anyhow::{Result, bail};
 use std::{
@@ -14,6 +15,10 @@ pub const RUN_DIR_VARIABLE: &str = "DUNIX_RUN_DIR";
 
 /// Where programs of a fabric find the socket of their node.
 pub const INSIDE: &str = "/dev/dunix";
+
+/// What is said to who may not use a fabric.
+pub(super) const DENIED: &str =
+    "permission denied; run dunix as root, or in the group that the node lets in (--group)";
 
 /// A fabric with at least one socket.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -78,7 +83,7 @@ pub fn live(run_dir: &Path) -> Result<Vec<Fabric>> {
         Ok(entries) => entries,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-            bail!("{}: permission denied; run dunix as root", run_dir.display())
+            bail!("{}: {DENIED}", run_dir.display())
         }
         Err(error) => bail!("{}: {error}", run_dir.display()),
     };
@@ -86,9 +91,10 @@ pub fn live(run_dir: &Path) -> Result<Vec<Fabric>> {
     for entry in entries.flatten() {
         let Ok(name) = entry.file_name().into_string() else { continue };
         let sockets = match sockets(&entry.path()) {
-            // Whatever its sockets are called, connect(2) says the same.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-                vec![entry.path().join("n1.sock")]
+                let door = dunix_lab::door_of(&entry.path());
+                // Whatever its other sockets are called, connect(2) says the same.
+                vec![if door.exists() { door } else { entry.path().join("n1.sock") }]
             }
             found => found.unwrap_or_default(),
         };

@@ -6,9 +6,10 @@
 //! server     takes connections, answers from an [`AdminBackend`]
 //! session    one `dunix run` on the server's side
 //! image      images of processes, on the server's side
-//! directory  the descriptor of a directory that becomes a volume, on both sides
+//! descriptor a descriptor on its way to a node, on both sides
 //! http       the counts, for who speaks HTTP instead of frames
-//! inside     what programs of the fabric may ask for
+//! rights     what users and programs of the fabric may ask for
+//! door       lets users of the machine in, and says who they are
 //! modes      the settings of a terminal, on both sides
 //! frames     frames over an asynchronous byte stream
 //! ```
@@ -17,12 +18,14 @@ mod backend;
 pub mod client;
 mod descriptor;
 pub mod discovery;
+pub mod door;
 mod frames;
 mod http;
 mod image;
-mod inside;
 pub mod modes;
+mod rights;
 pub mod server;
 mod session;
 
 pub use backend::{AdminBackend, ImagePart, RunControl, Running};
+pub use rights::ROOT_ONLY;

@@ -2,9 +2,8 @@
 //!
 //! Who speaks HTTP instead of frames is answered one request, for `/metrics` ([`super::http`]).
 //!
-//! Who may connect is decided by the socket's permissions (0600). Programs of the fabric have a socket of their own, by which they may do
-//! less. A client can neither make the
-//! server hold more than named limits allow nor delay another client.
+//! Who may connect is decided by the socket's permissions (0600). Programs of the fabric have a socket of their own, and other users of
+//! the machine come by a [door](super::door); they may do less. A client can neither make the server hold more than named limits allow nor delay another client.
 //!
 //! Clients of a node that starts wait in the socket's backlog, unless something keeps it from its fabric: then they are told what.
 
@@ -12,7 +11,7 @@ use super::{
     AdminBackend, descriptor,
     frames::{FrameReader, write_frame},
     http, image,
-    inside::{Connections, ForUser},
+    rights::{Connections, ForUser, root_only},
     session,
 };
 use dunix_admin_api::{
@@ -41,7 +40,7 @@ pub const CONNECTIONS_MAX: usize = 1024;
 /// How long a client may take to say what it wants.
 const OPEN_SECONDS_MAX: Duration = Duration::from_secs(10);
 /// Pause after accept(2) failed (out of descriptors), so that the failure does not spin.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+pub(super) const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// How long an obstacle lasts before it is told: every start has some for a moment.
 const OBSTACLE_TOLD_AFTER: Duration = Duration::from_secs(3);
 
@@ -77,7 +76,8 @@ pub async fn refuse_while_starting(
 
 /// Serves until the future is dropped. Dropping it ends every connection.
 pub async fn serve<B: AdminBackend>(listener: UnixListener, backend: Arc<B>) {
-    accept(listener, |_| Ok(Arc::clone(&backend))).await;
+    let connections = Connections::default();
+    accept(listener, |stream| serve_root(stream, Arc::clone(&backend), connections.clone())).await;
 }
 
 /// The same for programs of the fabric, each with the rights of its user; `first`: the id of the fabric's root on this machine.
@@ -86,15 +86,15 @@ pub async fn serve_inside<B: AdminBackend>(listener: UnixListener, backend: Arc<
     let for_user = |stream: &UnixStream| {
         let uid = stream.peer_cred().ok().and_then(|peer| peer.uid().checked_sub(first));
         let uid = uid.ok_or_else(|| AdminError::new(ErrorKind::Denied, "no user of the fabric"))?;
-        ForUser::try_new(Arc::clone(&backend), uid, &connections).map(Arc::new)
+        ForUser::inside(Arc::clone(&backend), uid, &connections)
     };
-    accept(listener, for_user).await;
+    accept(listener, |stream| serve_user(for_user(&stream), stream)).await;
 }
 
-async fn accept<B: AdminBackend>(
-    listener: UnixListener,
-    backend_for: impl Fn(&UnixStream) -> Result<Arc<B>, AdminError>,
-) {
+async fn accept<F>(listener: UnixListener, serve: impl Fn(UnixStream) -> F)
+where
+    F: Future<Output = io::Result<()>> + Send + 'static,
+{
     let listener = match session::non_blocking(listener.into()) {
         Ok(listener) => listener,
         Err(error) => {
@@ -114,14 +114,10 @@ async fn accept<B: AdminBackend>(
                 continue;
             }
         };
-        let backend = backend_for(&stream);
+        let serving = serve(stream);
         connections.spawn(async move {
             let _slot = slot;
-            let served = match backend {
-                Ok(backend) => handle_connection(stream, &*backend).await,
-                Err(refusal) => finish(Err(refusal), &mut stream.into_split().1).await,
-            };
-            if let Err(error) = served {
+            if let Err(error) = serving.await {
                 tracing::debug!(%error, "admin connection");
             }
         });
@@ -130,42 +126,90 @@ async fn accept<B: AdminBackend>(
 }
 
 /// Does not ask for the client's address, as tokio's listener would: that panics at a path that fills `sun_path`.
-async fn next_client(listener: &AsyncFd<OwnedFd>) -> io::Result<UnixStream> {
+pub(super) async fn next_client(listener: &AsyncFd<OwnedFd>) -> io::Result<UnixStream> {
     let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
     let take = |listener: &OwnedFd| accept_with(listener, flags).map_err(io::Error::from);
     UnixStream::from_std(listener.async_io(Interest::READABLE, take).await?.into())
 }
 
-async fn handle_connection<B: AdminBackend>(stream: UnixStream, backend: &B) -> io::Result<()> {
+async fn serve_root<B: AdminBackend>(
+    stream: UnixStream,
+    backend: Arc<B>,
+    connections: Connections,
+) -> io::Result<()> {
+    match open(stream, &*backend).await? {
+        Some(Opened { request: Request::Introduce(user), mut input, mut output }) => {
+            let his = descriptor::take(&mut input, &mut output).await?;
+            drop((input, output));
+            serve_user(ForUser::of_machine(backend, user, &connections), stream_of(his)?).await
+        }
+        Some(opened) => carry_out(opened, &*backend).await,
+        None => Ok(()),
+    }
+}
+
+fn stream_of(socket: OwnedFd) -> io::Result<UnixStream> {
+    rustix::io::ioctl_fionbio(&socket, true)?;
+    UnixStream::from_std(socket.into())
+}
+
+async fn serve_user<B: AdminBackend>(
+    backend: Result<ForUser<B>, AdminError>,
+    stream: UnixStream,
+) -> io::Result<()> {
+    let backend = match backend {
+        Ok(backend) => backend,
+        Err(refusal) => return finish(Err(refusal), &mut stream.into_split().1).await,
+    };
+    match open(stream, &backend).await? {
+        Some(opened) => carry_out(opened, &backend).await,
+        None => Ok(()),
+    }
+}
+
+/// A connection whose client has said what it wants.
+struct Opened {
+    request: Request,
+    input: FrameReader<OwnedReadHalf>,
+    output: OwnedWriteHalf,
+}
+
+/// Waits for the request; `None` if the client has left, or has got an answer already.
+async fn open<B: AdminBackend>(stream: UnixStream, backend: &B) -> io::Result<Option<Opened>> {
+    let late = |_| io::Error::from(io::ErrorKind::TimedOut);
     let (input, mut output) = stream.into_split();
     let mut input = FrameReader::new(input);
-    let is_http = timeout(OPEN_SECONDS_MAX, input.begins_with(http::GET)).await;
-    if is_http.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?? {
-        return timeout(OPEN_SECONDS_MAX, http::answer(input, output, backend))
-            .await
-            .map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?;
+    if timeout(OPEN_SECONDS_MAX, input.begins_with(http::GET)).await.map_err(late)?? {
+        timeout(OPEN_SECONDS_MAX, http::answer(input, output, backend)).await.map_err(late)??;
+        return Ok(None);
     }
-    let first = timeout(OPEN_SECONDS_MAX, input.next::<ClientFrame>()).await;
-    let request = match first.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?? {
-        None => return Ok(()),
-        Some(ClientFrame::Open { version: VERSION, request }) => request,
+    let refusal = match timeout(OPEN_SECONDS_MAX, input.next()).await.map_err(late)?? {
+        None => return Ok(None),
+        Some(ClientFrame::Open { version: VERSION, request }) => {
+            return Ok(Some(Opened { request, input, output }));
+        }
         Some(ClientFrame::Open { version, .. }) => {
             let message = format!(
                 "the node speaks version {VERSION} and this dunix version {version}: use the \
                  binary that the fabric was started with"
             );
-            let error = AdminError::new(ErrorKind::Version, message);
-            return write_frame(&mut output, &ServerFrame::Failed(error)).await;
+            AdminError::new(ErrorKind::Version, message)
         }
-        Some(_) => {
-            let error = AdminError::new(ErrorKind::Invalid, "the first frame must open a request");
-            return write_frame(&mut output, &ServerFrame::Failed(error)).await;
-        }
+        Some(_) => AdminError::new(ErrorKind::Invalid, "the first frame must open a request"),
     };
+    finish(Err(refusal), &mut output).await.map(|()| None)
+}
+
+async fn carry_out<B: AdminBackend>(opened: Opened, backend: &B) -> io::Result<()> {
+    let Opened { request, mut input, mut output } = opened;
     match request {
         Request::Run(request) => session::run(*request, input, output, backend).await,
         Request::Checkpoint(request) => image::checkpoint(request, input, output, backend).await,
         Request::Restore(request) => image::restore(request, input, output, backend).await,
+        // Before he has sent a descriptor.
+        Request::Share { .. } | Request::Expose { .. } if backend.user().is_some() => {
+            finish(root_only(), &mut output).await
+        }
         Request::Share { name, source } => {
             let taken = descriptor::take(&mut input, &mut output).await?;
             let shared = backend.share(&name, source, taken).await;
@@ -200,7 +244,7 @@ async fn answer<B: AdminBackend>(
                 backend.explain(pid).await.map(|e| vec![ServerFrame::Explained(Box::new(e))])
             }
             Request::Kill { target, signal } => {
-                backend.kill(target, signal).await.map(|()| Vec::new())
+                backend.kill(0, target, signal).await.map(|()| Vec::new())
             }
             Request::Move(request) => {
                 backend.move_process(request).await.map(|o| vec![ServerFrame::Moved(o)])
@@ -229,6 +273,7 @@ async fn answer<B: AdminBackend>(
                 Ok(events) => return forward_events(events, &mut output).await,
                 Err(error) => Err(error),
             },
+            Request::Introduce(_) => root_only(),
             Request::Run(_)
             | Request::Checkpoint(_)
             | Request::Restore(_)

@@ -229,6 +229,8 @@ impl Session {
             tokio::select! {
                 () = self.wait_for_outputs() => {}
                 frame = input.next::<ClientFrame>() => match frame? {
+                    // Its group's number may be another's by now.
+                    Some(ClientFrame::Signal(_)) => {}
                     Some(frame) => self.handle_frame(frame)?,
                     None => return Ok(()),
                 },

@@ -50,6 +50,9 @@ pub struct LabArgs {
     /// Let programs use a device of this machine, on all nodes or on one, such as n2:/dev/kvm; see dunix-node(1)
     #[arg(long, value_name = "[NODE:]PATH", value_parser = grant)]
     pub device: Vec<Grant>,
+    /// Let the members of this group of the machine use the fabric, each as himself; see dunix-node(1)
+    #[arg(long, value_name = "GROUP", value_parser = super::group)]
+    pub group: Option<u32>,
     /// How long a frame takes from node to node, one way, such as 200us or 5ms
     #[arg(long, value_name = "T", value_parser = latency)]
     pub latency: Option<Duration>,

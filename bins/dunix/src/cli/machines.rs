@@ -61,6 +61,7 @@ Examples:
   dunix node n1.json                          machines anywhere: the first one listens on port 4747
   dunix node n2.json --peer 192.0.2.1         and the others ask it
   dunix node n2.json --cpus 2 --memory 8G     a part of this machine: the rest stays yours
+  dunix node n2.json --group staff            its members need not be root to use the fabric
   dunix node n2.json --interface ib0 --trust-link    a link that nobody else has: no encryption
   dunix node n3.json --port 5000 --peer [2001:db8::1]:4747 --peer office.example.org")]
 pub struct NodeArgs {
@@ -114,6 +115,12 @@ pub struct NodePlaceArgs {
     /// the device is open.
     #[arg(long, value_name = "PATH")]
     pub device: Vec<PathBuf>,
+    /// Let the members of this group of the machine use the fabric, each as himself [default: only root]
+    ///
+    /// Their programs have the numbers of user and groups that they have here, so those must mean the same people on all machines with this
+    /// option. They see all processes, and signal and move their own. Volumes, limits, ports, logs and checkpoints stay root's.
+    #[arg(long, value_name = "GROUP", value_parser = super::group)]
+    pub group: Option<u32>,
 }
 
 /// Empty a node, so that its machine can be switched off

@@ -84,6 +84,8 @@ fn is_meant(name: &str, wanted: Option<&str>) -> bool {
 fn open(folder: &Path, wanted: Option<&str>) -> Result<Vec<Log>, Failure> {
     let entries = match std::fs::read_dir(folder) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        // The node says who may.
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => return Ok(Vec::new()),
         Err(error) => return Err(Failure::failed(format!("{}: {error}", folder.display()))),
         Ok(entries) => entries,
     };

@@ -1,6 +1,6 @@
 //! `dunix node`: this machine as a node of a fabric; inside of it, the node's keeper and daemon.
 
-use super::lab::{Readiness, host, readiness, report_end, signal_status, supervise};
+use super::lab::{Readiness, host, open_door, readiness, report_end, signal_status, supervise};
 use super::{EXIT_DUNIX, Failure, init, runtime};
 use crate::{
     admin::{client, discovery::Fabric},
@@ -79,7 +79,7 @@ pub(super) fn be_node(file: &Path, args: &NodePlaceArgs) -> Result<u8, LabError>
     let (mut early_crashes, mut failed_starts) = (0, 0);
     loop {
         let started = Instant::now();
-        let ended = run_until_ended(&config, &up);
+        let ended = run_until_ended(&config, args.group, &up);
         // Its next life is asked the same again.
         config.fault = None;
         if let Err(error) = &ended
@@ -116,7 +116,11 @@ pub(super) fn be_node(file: &Path, args: &NodePlaceArgs) -> Result<u8, LabError>
 
 /// Starts the node, says what it waits for and then that it is `up`, and waits for a signal or the end. Returns the exit status, and why it
 /// ended if it did by itself.
-fn run_until_ended(config: &LabConfig, up: &str) -> Result<(u8, Option<LabEnd>), LabError> {
+fn run_until_ended(
+    config: &LabConfig,
+    group: Option<u32>,
+    up: &str,
+) -> Result<(u8, Option<LabEnd>), LabError> {
     let signals = termination_signals().map_err(|error| host("block signals", error.into()))?;
     let (mut caught, mut said) = (None, BTreeSet::new());
     let started = Lab::start(config, &mut |node| {
@@ -139,6 +143,7 @@ fn run_until_ended(config: &LabConfig, up: &str) -> Result<(u8, Option<LabEnd>),
         }
         (started, _) => started?,
     };
+    let _door = group.map(|group| open_door(&lab, group)).transpose()?;
     say!("{up}");
     tell_manager(&[NotifyState::Ready, NotifyState::Status(up.lines().next().unwrap_or_default())]);
     let status = supervise(&lab, &signals, None)?;

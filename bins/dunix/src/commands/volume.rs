@@ -8,7 +8,7 @@ use super::{
     table::{self, Align, Table},
 };
 use crate::{
-    admin::{client, discovery::Fabric},
+    admin::{ROOT_ONLY, client, discovery::Fabric},
     cli::{ListArgs, VolumeArgs, VolumeCommand, VolumeCreateArgs, VolumeStatusArgs},
 };
 use dunix_admin_api::{NodeInfo, NodeState, VolumeInfo, VolumeRequest, VolumeSource};
@@ -199,6 +199,9 @@ fn connect(address: &str) -> Result<OwnedFd, Failure> {
 
 /// Finds the node that is meant, and leaves of the fabric's sockets only its own: it has to be of this machine.
 async fn node_here(fabric: &mut Fabric, name: Option<&str>) -> Result<NodeId, Failure> {
+    if fabric.is_ours() || !rustix::process::geteuid().is_root() {
+        return Err(Failure::failed(ROOT_ONLY));
+    }
     let nodes = client::nodes(fabric).await?;
     let found = match name {
         Some(name) => NodeInfo::find(&nodes, name),

@@ -16,12 +16,12 @@ use dunix_admin_api::{
     AdminError, CheckpointOutcome, CheckpointRequest, Direction, ErrorKind, Event, ExitStatus,
     Explanation, KillTarget, LimitInfo, LimitRequest, LogPart, MoveOutcome, MoveRequest,
     NodeConfig, NodeInfo, Placement, ProcessInfo, QuotaInfo, QuotaRequest, RestoreRequest,
-    RunRequest, TerminalRequest, TerminalSize, VolumeInfo, VolumeRequest, VolumeSource,
+    RunRequest, TerminalRequest, TerminalSize, User, VolumeInfo, VolumeRequest, VolumeSource,
 };
 use dunix_files::Volumes;
 use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_lab::Machine;
-use dunix_linux::Errno;
+use dunix_linux::{Errno, guest_space::GUEST_IDS};
 use dunix_mounts::Mounts;
 use dunix_names::Names;
 use dunix_processes::{Asker, LaunchError, Processes, RestoreSpec, RunError, RunHandle, RunSpec};
@@ -39,6 +39,8 @@ use tokio::sync::{mpsc, oneshot};
 /// The signals that the backend itself sends.
 const SIGHUP: u8 = 1;
 const SIGCONT: u8 = 18;
+/// SIGHUP, SIGINT, SIGQUIT and SIGTSTP, which a terminal sends to a job whoever's that has become.
+const OF_TERMINALS: [u8; 4] = [SIGHUP, 2, 3, 20];
 
 /// How long a run waits for volumes to follow this machine, which may have a file system that hangs.
 const CAUGHT_UP_WITHIN: std::time::Duration = std::time::Duration::from_secs(5);
@@ -133,7 +135,12 @@ impl Backend {
         let program = request.argv.first().map(|name| name.to_vec()).unwrap_or_default();
         let cwd = request.cwd.to_vec();
         let envp = bytes(request.environment());
+        let User { uid, gid, mut groups } = request.user;
+        groups.retain(|group| *group < GUEST_IDS);
         let spec = RunSpec {
+            uid,
+            gid,
+            groups,
             program: program.clone(),
             argv: bytes(request.argv),
             envp,
@@ -146,19 +153,19 @@ impl Backend {
             descriptors,
             terminal,
             node,
-            ..RunSpec::default()
         };
         self.processes.run(spec).await.map_err(|error| explain(&error, &program, &cwd))
     }
 
-    /// Makes the streams of a program.
+    /// Makes the streams of a user's program.
     async fn ends(
         &self,
+        uid: u32,
         terminal: Option<TerminalRequest>,
         has_one_output: bool,
     ) -> Result<Ends, AdminError> {
         let mut ends = match terminal {
-            Some(wanted) => self.terminal_ends(wanted).await?,
+            Some(wanted) => self.terminal_ends(uid, wanted).await?,
             None => pipe_ends().map_err(|errno| broke("a pipe", errno))?,
         };
         if !has_one_output {
@@ -168,9 +175,9 @@ impl Backend {
         Ok(ends)
     }
 
-    async fn terminal_ends(&self, wanted: TerminalRequest) -> Result<Ends, AdminError> {
+    async fn terminal_ends(&self, uid: u32, wanted: TerminalRequest) -> Result<Ends, AdminError> {
         let broke = |errno| broke("a terminal", errno);
-        let opened = self.terminals.open(winsize(wanted.size), 0).await;
+        let opened = self.terminals.open(winsize(wanted.size), uid).await;
         let NewTerminal { master, slave, object } = opened.map_err(broke)?;
         if let Some(modes) = &wanted.modes {
             modes::set(&slave, modes).map_err(broke)?;
@@ -183,7 +190,7 @@ impl Backend {
         Ok(Ends { theirs, terminal: Some(object), ours })
     }
 
-    fn running(&self, handle: RunHandle, ours: OwnEnds) -> Running {
+    fn running(&self, uid: u32, handle: RunHandle, ours: OwnEnds) -> Running {
         let OwnEnds { stdin, stdout, stderr, terminal } = ours;
         let RunHandle { pid, end, stops } = handle;
         Running {
@@ -196,6 +203,7 @@ impl Backend {
             further: Vec::new(),
             control: Box::new(Control {
                 pid,
+                uid,
                 terminal,
                 processes: self.processes.clone(),
                 runtime: tokio::runtime::Handle::current(),
@@ -280,6 +288,8 @@ fn explain(error: &RunError, program: &[u8], cwd: &[u8]) -> AdminError {
 
 struct Control {
     pid: Pid,
+    /// Who has started it.
+    uid: u32,
     terminal: Option<Terminal>,
     processes: Processes,
     runtime: tokio::runtime::Handle,
@@ -287,10 +297,13 @@ struct Control {
 
 impl RunControl for Control {
     fn signal(&self, signal: u8) {
-        let (processes, group) = (self.processes.clone(), self.pid);
+        let (processes, root) = (self.processes.clone(), self.pid);
+        let uid = if OF_TERMINALS.contains(&signal) { 0 } else { self.uid };
         self.runtime.spawn(async move {
             // A group that is gone needs no signal.
-            let _ = processes.signal(dunix_processes::KillTarget::Group(group), signal).await;
+            let _ = processes
+                .signal_as((uid, Some(root)), dunix_processes::KillTarget::Group(root), signal)
+                .await;
         });
     }
 
@@ -335,8 +348,8 @@ impl AdminBackend for Backend {
         })
     }
 
-    async fn kill(&self, target: KillTarget, signal: u8) -> Result<(), AdminError> {
-        let result = self.processes.signal(target_of(target), signal).await;
+    async fn kill(&self, uid: u32, target: KillTarget, signal: u8) -> Result<(), AdminError> {
+        let result = self.processes.signal_as((uid, None), target_of(target), signal).await;
         result.map_err(|errno| match errno {
             Errno::SRCH => {
                 let name = match target {
@@ -345,6 +358,7 @@ impl AdminBackend for Backend {
                 };
                 AdminError::new(ErrorKind::NoSuchProcess, format!("no {name}; see `dunix ps`"))
             }
+            Errno::PERM => AdminError::new(ErrorKind::Denied, format!("user {uid} may not")),
             Errno::INVAL => AdminError::new(ErrorKind::Invalid, format!("no signal {signal}")),
             errno => AdminError::new(ErrorKind::Internal, format!("kill: {errno}")),
         })
@@ -391,15 +405,16 @@ impl AdminBackend for Backend {
             Some(name) => Some(self.find_node(name).await?),
             None => None,
         };
+        let uid = request.uid;
         let Ends { theirs, terminal, ours } =
-            self.ends(request.terminal, request.has_one_output).await?;
-        let asker = Asker { uid: request.uid, gid: request.gid, groups: request.groups };
+            self.ends(uid, request.terminal, request.has_one_output).await?;
+        let asker = Asker { uid, gid: request.gid, groups: request.groups };
         let spec = RestoreSpec { streams: theirs, terminal, is_job: request.is_job, node, asker };
         let restored = self.processes.restore(spec, parts).await;
         let (handle, refusal) = restored.map_err(|error| images::not_restored(&error))?;
         let (pid, here) = (handle.pid, self.config.node);
         let warning = refusal.map(|why| format!("process {pid} runs, but stays on {here}: {why}"));
-        Ok(Running { warning, ..self.running(handle, ours) })
+        Ok(Running { warning, ..self.running(uid, handle, ours) })
     }
 
     async fn metrics(&self, node: Option<&str>) -> Result<String, AdminError> {
@@ -469,6 +484,13 @@ impl AdminBackend for Backend {
     }
 
     async fn run(&self, request: RunRequest) -> Result<Running, AdminError> {
+        let User { uid, gid, .. } = request.user;
+        if uid.max(gid) >= GUEST_IDS {
+            let message = format!(
+                "you are user {uid} of group {gid}, and the fabric has only those below {GUEST_IDS}"
+            );
+            return Err(AdminError::new(ErrorKind::Denied, message));
+        }
         let node = self.node_of(&request.placement).await?;
         // Its user may have saved a file just now.
         let volumes = self.volumes.parts().into_iter().map(|(_, files)| files);
@@ -479,7 +501,7 @@ impl AdminBackend for Backend {
             tracing::warn!("a program starts before the last changes on this machine show");
         }
         let Ends { theirs: [stdin, stdout, stderr], terminal, ours } =
-            self.ends(request.terminal, request.has_one_output).await?;
+            self.ends(uid, request.terminal, request.has_one_output).await?;
         let mut descriptors = match (terminal.is_some(), request.has_one_output) {
             (true, true) => vec![(stdin, vec![0, 1, 2])],
             (true, false) => vec![(stdin, vec![0, 1]), (stderr, vec![2])],
@@ -493,7 +515,7 @@ impl AdminBackend for Backend {
             further.push((stream, direction, ours));
         }
         let handle = self.start(request, node, descriptors, terminal).await?;
-        Ok(Running { further, ..self.running(handle, ours) })
+        Ok(Running { further, ..self.running(uid, handle, ours) })
     }
 }
 

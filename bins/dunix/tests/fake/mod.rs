@@ -193,7 +193,7 @@ impl AdminBackend for Fake {
         })
     }
 
-    async fn kill(&self, target: KillTarget, signal: u8) -> Result<(), AdminError> {
+    async fn kill(&self, _: u32, target: KillTarget, signal: u8) -> Result<(), AdminError> {
         let (KillTarget::Process(pid) | KillTarget::Group(pid)) = target;
         if pid.get() != KNOWN {
             return Err(no_such_process(pid));
@@ -281,6 +281,7 @@ impl AdminBackend for Fake {
             argv: vec![text("/bin/sh"), text("-c"), text(&script)],
             env: vec![text("PATH=/bin:/usr/bin")],
             cwd: text("/"),
+            user: Default::default(),
             umask: 0o22,
             nice: 0,
             soft_limits: Vec::new(),

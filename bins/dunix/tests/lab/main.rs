@@ -5,6 +5,7 @@ mod host;
 mod logs;
 mod network;
 mod placement;
+mod users;
 
 use dunix_lab::traces::{Traces, descendants};
 use rustix::process::{Pid, Signal, kill_process};

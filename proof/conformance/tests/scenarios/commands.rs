@@ -127,7 +127,7 @@ setpriv --reuid 1000 --regid 1000 --clear-groups sh -c "
     let wanted = [
         "3\nn3\nn2\n7\n1\nn1\n",
         &format!("dunix: {refused}dunix: {refused}dunix: kill S: {refused}"),
-        "dunix: programs of the fabric cannot ask for this; do so on the machine of a node\n143\n",
+        "dunix: only root can ask for this, on the machine of a node\n143\n",
     ];
     if outcome.stdout == wanted.concat() { Ok(()) } else { Err(outcome.to_string()) }
 }

@@ -11,6 +11,7 @@ use crate::{
     admin::{
         client::{self, ClientError},
         discovery::Fabric,
+        door::Door,
     },
     cli::{LabArgs, LabRoot},
 };
@@ -65,6 +66,7 @@ fn run_lab(args: &LabArgs) -> Result<ExitStatus, LabError> {
         (Err(LabError::Abandoned), Some(signal)) => return Ok(signal_status(signal)),
         (started, _) => started?,
     };
+    let _door = args.group.map(|group| open_door(&lab, group)).transpose()?;
     if std::io::stderr().is_terminal() {
         say!("{}", greeting(args, &lab, &name));
     }
@@ -85,6 +87,12 @@ fn run_lab(args: &LabArgs) -> Result<ExitStatus, LabError> {
     }
     lab.shutdown().inspect(|end| report_end("lab", end));
     status
+}
+
+/// Lets the members of a group of this machine in, at the first node.
+pub(super) fn open_door(lab: &Lab, group: u32) -> Result<Door, LabError> {
+    let node = lab.nodes().first().ok_or(LabError::Abandoned)?.socket.clone();
+    Door::open(lab.listen_for(group)?, node).map_err(|error| host("let users in", error))
 }
 
 /// Tells people why it ended by itself.

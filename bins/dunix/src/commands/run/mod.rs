@@ -76,7 +76,8 @@ fn run_in(fabric: &Fabric, args: &RunArgs) -> Result<ExitStatus, Failure> {
 
 /// Says why the fabric lacks a directory that this machine has.
 fn tell_why_hidden(directory: &Path) {
-    const HOW_TO_SHOW: &str = "a volume shows it: dunix volume create NAME --path . --mount";
+    const HOW_TO_SHOW: &str =
+        "root shows it by a volume: dunix volume create NAME --path . --mount";
     if let Some(closed) = request::closed_part(directory) {
         let closed = closed.display();
         say!(

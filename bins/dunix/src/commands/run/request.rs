@@ -2,7 +2,7 @@
 
 use super::{streams, terminal};
 use crate::cli::{PlaceArgs, RunArgs};
-use dunix_admin_api::{Placement, RunRequest};
+use dunix_admin_api::{Placement, RunRequest, User};
 use rustix::process::{Resource, getrlimit};
 use serde_bytes::ByteBuf;
 use std::{
@@ -37,6 +37,7 @@ pub(super) fn build(args: &RunArgs, with_terminal: bool) -> Result<RunRequest, S
         argv: args.command.iter().map(bytes).collect(),
         env: environment(args, std::env::vars_os().collect())?,
         cwd: ByteBuf::from(directory(args)?.as_os_str().as_bytes()),
+        user: User::default(),
         umask: umask(&dunix_linux::read_text("/proc/self/status").unwrap_or_default()),
         nice: rustix::process::getpriority_process(None)
             .map_or(0, |nice| i8::try_from(nice).unwrap_or(0)),

@@ -1,10 +1,10 @@
-//! What programs of the fabric may ask of their node: all that ps(1) shows, and of a process what kill(2) would let them.
+//! What a user may ask of his node: all that ps(1) shows, and of a process what kill(2) would let him. On its machine he may run programs, too.
 
 use super::{AdminBackend, ImagePart, Running, server::CONNECTIONS_MAX};
 use dunix_admin_api::{
     AdminError, CheckpointOutcome, CheckpointRequest, ErrorKind, Event, Explanation, KillTarget,
     LimitInfo, LimitRequest, LogPart, MoveOutcome, MoveRequest, NodeInfo, ProcessInfo, QuotaInfo,
-    QuotaRequest, RestoreRequest, RunRequest, VolumeInfo, VolumeRequest, VolumeSource,
+    QuotaRequest, RestoreRequest, RunRequest, User, VolumeInfo, VolumeRequest, VolumeSource,
 };
 use dunix_ids::{NodeId, Pid};
 use dunix_limits::shares::Shares;
@@ -18,10 +18,12 @@ use tokio::sync::{mpsc, oneshot};
 /// How many connections each user has.
 pub(super) type Connections = Arc<Mutex<Shares<CONNECTIONS_MAX>>>;
 
-/// A node's backend for one connection of a user of the fabric.
+/// A node's backend for one connection of a user.
 pub(super) struct ForUser<B> {
     backend: Arc<B>,
     uid: u32,
+    /// Whose his programs are, if he is on the machine.
+    runs_as: Option<User>,
     connections: Connections,
 }
 
@@ -32,8 +34,19 @@ impl<B> Drop for ForUser<B> {
 }
 
 impl<B: AdminBackend> ForUser<B> {
-    /// `uid`: as guests number users. Refused if he has his share of connections.
-    pub(super) fn try_new(
+    /// For a user of the machine. Refused as [`ForUser::inside`].
+    pub(super) fn of_machine(
+        backend: Arc<B>,
+        user: User,
+        connections: &Connections,
+    ) -> Result<ForUser<B>, AdminError> {
+        let mut this = ForUser::inside(backend, user.uid, connections)?;
+        this.runs_as = Some(user);
+        Ok(this)
+    }
+
+    /// For a program of the fabric; `uid`: as guests number users. Refused if he has his share of connections.
+    pub(super) fn inside(
         backend: Arc<B>,
         uid: u32,
         connections: &Connections,
@@ -44,7 +57,7 @@ impl<B: AdminBackend> ForUser<B> {
             return Err(AdminError::new(ErrorKind::Limit, message));
         }
         shares.take(uid, 1);
-        Ok(ForUser { backend, uid, connections: Arc::clone(connections) })
+        Ok(ForUser { backend, uid, runs_as: None, connections: Arc::clone(connections) })
     }
 
     /// What is known of a process that the user may act on.
@@ -59,12 +72,18 @@ impl<B: AdminBackend> ForUser<B> {
     }
 }
 
-fn outside<T>() -> Result<T, AdminError> {
-    let message = "programs of the fabric cannot ask for this; do so on the machine of a node";
-    Err(AdminError::new(ErrorKind::Denied, message))
+/// What is said to who asks for more.
+pub const ROOT_ONLY: &str = "only root can ask for this, on the machine of a node";
+
+pub(super) fn root_only<T>() -> Result<T, AdminError> {
+    Err(AdminError::new(ErrorKind::Denied, ROOT_ONLY))
 }
 
 impl<B: AdminBackend> AdminBackend for ForUser<B> {
+    fn user(&self) -> Option<u32> {
+        Some(self.uid)
+    }
+
     async fn ready(&self) -> Result<(), AdminError> {
         self.backend.ready().await
     }
@@ -89,16 +108,11 @@ impl<B: AdminBackend> AdminBackend for ForUser<B> {
         self.own(pid).await
     }
 
-    async fn kill(&self, target: KillTarget, signal: u8) -> Result<(), AdminError> {
-        match target {
-            _ if self.uid == 0 => {}
-            KillTarget::Process(pid) => drop(self.own(pid).await?),
-            KillTarget::Group(_) => {
-                let message = "a group may have members of others: use kill(1)";
-                return Err(AdminError::new(ErrorKind::Denied, message));
-            }
+    async fn kill(&self, _: u32, target: KillTarget, signal: u8) -> Result<(), AdminError> {
+        if let (1.., KillTarget::Process(pid)) = (self.uid, target) {
+            self.own(pid).await?;
         }
-        self.backend.kill(target, signal).await
+        self.backend.kill(self.uid, target, signal).await
     }
 
     async fn move_process(&self, request: MoveRequest) -> Result<MoveOutcome, AdminError> {
@@ -111,20 +125,20 @@ impl<B: AdminBackend> AdminBackend for ForUser<B> {
     async fn volumes(&self, request: VolumeRequest) -> Result<Vec<VolumeInfo>, AdminError> {
         match request {
             VolumeRequest::List => self.backend.volumes(request).await,
-            _ => outside(),
+            _ => root_only(),
         }
     }
 
     async fn limits(&self, request: LimitRequest) -> Result<Vec<LimitInfo>, AdminError> {
         match request {
             LimitRequest::List => self.backend.limits(request).await,
-            LimitRequest::Set { .. } => outside(),
+            LimitRequest::Set { .. } => root_only(),
         }
     }
 
     async fn quotas(&self, request: QuotaRequest) -> Result<Vec<QuotaInfo>, AdminError> {
         if request != QuotaRequest::List {
-            return outside();
+            return root_only();
         }
         let mut quotas = self.backend.quotas(request).await?;
         quotas.retain(|quota| self.uid == 0 || quota.uid.is_none_or(|uid| uid == self.uid));
@@ -132,15 +146,15 @@ impl<B: AdminBackend> AdminBackend for ForUser<B> {
     }
 
     async fn log(&self, _node: NodeId, _offset: u64) -> Result<Option<LogPart>, AdminError> {
-        outside()
+        root_only()
     }
 
     async fn drain(&self, _node: &str, _is_draining: bool) -> Result<(), AdminError> {
-        outside()
+        root_only()
     }
 
     async fn rest(&self) -> Result<Vec<NodeInfo>, AdminError> {
-        outside()
+        root_only()
     }
 
     async fn checkpoint(
@@ -149,7 +163,7 @@ impl<B: AdminBackend> AdminBackend for ForUser<B> {
         _parts: mpsc::Sender<ImagePart>,
         _durable: oneshot::Receiver<()>,
     ) -> Result<CheckpointOutcome, AdminError> {
-        outside()
+        root_only()
     }
 
     async fn restore(
@@ -157,7 +171,7 @@ impl<B: AdminBackend> AdminBackend for ForUser<B> {
         _request: RestoreRequest,
         _parts: mpsc::Receiver<Vec<u8>>,
     ) -> Result<Running, AdminError> {
-        outside()
+        root_only()
     }
 
     async fn share(
@@ -166,14 +180,15 @@ impl<B: AdminBackend> AdminBackend for ForUser<B> {
         _source: VolumeSource,
         _shared: OwnedFd,
     ) -> Result<(), AdminError> {
-        outside()
+        root_only()
     }
 
     async fn expose(&self, _port: u16, _listener: OwnedFd) -> Result<Infallible, AdminError> {
-        outside()
+        root_only()
     }
 
-    async fn run(&self, _request: RunRequest) -> Result<Running, AdminError> {
-        outside()
+    async fn run(&self, request: RunRequest) -> Result<Running, AdminError> {
+        let Some(user) = self.runs_as.clone() else { return root_only() };
+        self.backend.run(RunRequest { user, ..request }).await
     }
 }
