@@ -1,12 +1,11 @@
 //! One file per command; what they share: dispatch, exit statuses, how errors are shown.
 
 /// As `eprintln!`, which panics if standard error is full or its reader has left: a command goes on then, and has its own exit status.
+/// It is one write, so that the lines of commands side by side do not mix.
 macro_rules! say {
     ($($line:tt)*) => {{
-        let _ = std::io::Write::write_fmt(
-            &mut std::io::stderr(),
-            format_args!("{}\n", format_args!($($line)*)),
-        );
+        let line = format!("{}\n", format_args!($($line)*));
+        let _ = std::io::Write::write_all(&mut std::io::stderr(), line.as_bytes());
     }};
 }
 

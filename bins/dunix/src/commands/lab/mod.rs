@@ -23,7 +23,6 @@ use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open};
 use std::ffi::OsString;
 use std::io::IsTerminal;
-use std::io::Write;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, Command, ExitCode};
@@ -97,11 +96,9 @@ pub(super) fn open_door(lab: &Lab, group: u32) -> Result<Door, LabError> {
 
 /// Tells people why it ended by itself.
 pub(super) fn report_end(what: &str, end: &LabEnd) {
-    // Its terminal may be gone.
-    let mut stderr = std::io::stderr();
-    let _ = writeln!(stderr, "dunix: the {what} ended: {}", end.reason);
+    say!("dunix: the {what} ended: {}", end.reason);
     if !end.log.is_empty() {
-        let _ = writeln!(stderr, "last lines of the node's log:\n{}", end.log);
+        say!("last lines of the node's log:\n{}", end.log);
     }
 }
 

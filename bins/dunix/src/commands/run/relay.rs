@@ -20,7 +20,7 @@ use crate::commands::{
 use dunix_admin_api::{ClientFrame, Direction, ExitStatus, ServerFrame, Stream, WINDOW_BYTES};
 use rustix::io::Errno;
 use rustix::process::{Signal, getpid, kill_process};
-use std::io::{IsTerminal, Write};
+use std::io::IsTerminal;
 use std::{
     collections::BTreeMap,
     io,
@@ -90,7 +90,7 @@ pub(super) async fn relay(
                     let finished = tokio::task::spawn_blocking(move || relay.finish());
                     // A thread that panicked has aborted the process.
                     if let Ok(Err((what, errno))) = finished.await {
-                        let _ = writeln!(io::stderr(), "dunix: {what} of the program is lost: {errno}");
+                        say!("dunix: {what} of the program is lost: {errno}");
                         return Ok(ExitStatus::Exited(EXIT_DUNIX));
                     }
                     tell_of_death(status);
