@@ -71,6 +71,8 @@ pub const FRAME_BYTES_MAX: usize = 1 << 20;
 pub const DATA_BYTES_MAX: usize = 64 << 10;
 /// Bytes of a stream that its sender may have under way before the receiver has given credit.
 pub const WINDOW_BYTES: u32 = 256 << 10;
+/// Most [further](RunRequest::further) streams of a run.
+pub const FURTHER_MAX: usize = 32;
 /// Most entries of a list in one frame; longer lists come in several frames.
 pub const LIST_ITEMS_MAX: usize = 256;
 /// Greatest bytes of argv and of envp together in a [`RunRequest`].

@@ -230,16 +230,17 @@ fn a_lost_client_hangs_the_program_up() {
 fn a_descriptor_that_no_pipe_stands_for_is_refused() {
     let fabric = Fabric::start("unfit");
     for (arguments, why) in [
-        ("--fd 7 true", "is not open"),
-        ("true /dev/fd/7 7</", "is a directory"),
-        ("true /dev/fd/7 7<>/dev/null", "goes along as a pipe"),
+        ("--fd 7 true", "descriptor 7 is not open"),
+        ("true /dev/fd/7 7</", "descriptor 7 is a directory"),
+        ("true /dev/fd/7 7<>/dev/null", "descriptor 7 goes along as a pipe"),
+        (&format!("true {}", "<(:) ".repeat(33)), "32 descriptors go along"),
     ] {
-        let mut shell = std::process::Command::new("sh");
+        let mut shell = std::process::Command::new("bash");
         shell.args(["-c", &format!("\"$0\" run {arguments}"), env!("CARGO_BIN_EXE_dunix")]);
         shell.env("DUNIX_RUN_DIR", &fabric.run_dir).env_remove("DUNIX_FABRIC");
         let output = shell.output().unwrap();
         let said = String::from_utf8_lossy(&output.stderr);
-        assert!(said.starts_with(&format!("dunix: descriptor 7 {why}")), "{said}");
+        assert!(said.starts_with(&format!("dunix: {why}")), "{said}");
         assert_eq!(output.status.code(), Some(125));
     }
 }

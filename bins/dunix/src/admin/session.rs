@@ -18,7 +18,7 @@ use super::{
 };
 use dunix_admin_api::{
     AdminError, ClientFrame, DATA_BYTES_MAX, Direction, EXEC_BYTES_MAX, ErrorKind, ExitStatus,
-    RunRequest, ServerFrame, Stream, WINDOW_BYTES,
+    FURTHER_MAX, RunRequest, ServerFrame, Stream, WINDOW_BYTES,
 };
 use dunix_transport::room::Room;
 use rustix::{
@@ -114,6 +114,11 @@ fn check(request: &RunRequest) -> Result<(), AdminError> {
     }
     if !request.cwd.starts_with(b"/") || request.cwd.contains(&0) {
         return invalid("the working directory must be an absolute path");
+    }
+    if request.further.len() > FURTHER_MAX {
+        return invalid(&format!(
+            "{FURTHER_MAX} descriptors go along beside the standard ones, no more"
+        ));
     }
     if request.further.keys().any(|stream| *stream <= Stream::STDERR) {
         return invalid("a further stream has the number of a standard one");
