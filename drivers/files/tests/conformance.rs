@@ -653,6 +653,7 @@ fn a_node_that_was_cut_off_shows_nothing_old() {
 #[test]
 fn what_vanishes_below_leaves_no_ghost() {
     with_a_view("what_vanishes_below_leaves_no_ghost", |fabric| {
+        let _still = fabric.hold_still();
         assert_eq!(fs::read_dir(fabric.at(0, "d")).expect("list").count(), 3);
         fs::remove_file(fabric.lower.join("d/sub/deep")).expect("unlink");
         fs::remove_dir(fabric.lower.join("d/sub")).expect("rmdir");

@@ -149,6 +149,12 @@ impl Fabric {
         runtime.block_on(files.catch_up());
     }
 
+    /// No word of the host is taken in while the result lives.
+    pub(crate) fn hold_still(&self) -> impl Send + use<> {
+        let (runtime, files) = self.runtime.as_ref().zip(self.authority.as_ref()).expect("it runs");
+        runtime.block_on(files.hold_still())
+    }
+
     /// Ends all nodes at once, without a word to anyone, and starts them anew. `meanwhile` is given the lower.
     pub(crate) fn restart(&mut self, meanwhile: impl FnOnce(&Path)) {
         let count = u32::try_from(self.mounts.len()).expect("few nodes");
