@@ -76,7 +76,7 @@ pub struct ParkRecord {
     pub securebits: u32,
     /// What it has set by prctl(2).
     pub settings: crate::settings::Settings,
-    /// The protection keys of its process, a bit each.
+    /// The protection keys of its process, a bit each; the first if it has asked for any.
     pub keys: u32,
     /// How mlockall(2) has its process's future mappings locked: `MCL_*`, or 0.
     pub future_locks: u32,

@@ -87,7 +87,7 @@ pub struct ResidentImage {
     pub policies: Vec<RangePolicy>,
     /// Guard regions (madvise(2)): start, end; at most [`MAPPINGS_MAX`].
     pub guards: Vec<(u64, u64)>,
-    /// The protection keys that it has, a bit each.
+    /// The protection keys that it has, a bit each; the first if it has asked for any.
     pub keys: u32,
 }
 

@@ -42,6 +42,7 @@ pub(crate) fn set(batch: &mut Batch, image: &ResidentImage) {
         return;
     }
     // The kernel gives the lowest that is free, and memory keeps one that has been freed.
+    // On a processor without keys all of these fail; but there the first of an address space has an error of its own.
     for _ in 1..KEYS {
         batch.room(1, 0).may(PKEY_ALLOC, [0; 6]);
     }
