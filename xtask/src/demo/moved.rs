@@ -42,7 +42,8 @@ pub(super) fn compare(fabric: &Fabric, scratch: &Scratch, report: &mut Report) -
     let mut command = fabric.dunix(&["run", "--node", "n1", "--", PYTHON]);
     // A folder that only the fabric has.
     arguments(&mut command, &program, &scratch.path().join("parts-in-fabric"));
-    let mut child = command.stdout(Stdio::piped()).spawn().context("dunix run")?;
+    let mut child =
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().context("dunix run")?;
     let mut output = BufReader::new(child.stdout.take().context("no output")?);
     let mut pid = String::new();
     output.read_line(&mut pid)?;
@@ -52,6 +53,7 @@ pub(super) fn compare(fabric: &Fabric, scratch: &Scratch, report: &mut Report) -
         let holds = moved.is_ok();
         report.check(holds, moved.unwrap_or_else(|error| format!("{error:#}")));
     }
+    drop(child.stdin.take());
     let mut rest = String::new();
     output.read_to_string(&mut rest)?;
     let status = interrupt::wait(&mut child)?;
