@@ -322,11 +322,10 @@ impl RunControl for Control {
 
 impl AdminBackend for Backend {
     async fn ready(&self) -> Result<(), AdminError> {
-        let all = usize::try_from(self.config.nodes).unwrap_or(usize::MAX);
-        let there = self.overview.known_nodes().await.len();
-        if there < all || !self.processes.is_ready() {
-            let message = format!("{there} of {all} nodes answer");
-            return Err(AdminError::new(ErrorKind::NodeUnreachable, message));
+        self.overview.introduced().await;
+        if !self.processes.is_ready() {
+            let message = format!("{} waits: it has no PIDs to give out yet", self.config.name);
+            return Err(AdminError::new(ErrorKind::Starting, message));
         }
         Ok(())
     }

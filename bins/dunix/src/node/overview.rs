@@ -71,22 +71,38 @@ pub(super) struct Overview {
     table: Processes,
     /// The names of the peers that answer. One that has just come up does not yet.
     peers: watch::Sender<Names>,
+    /// Whether the others know that this node answers.
+    is_introduced: watch::Sender<bool>,
 }
 
 type Names = BTreeMap<NodeId, String>;
 
 impl Overview {
-    /// Starts to answer peers.
+    /// Starts to answer peers, in a fabric that begins with so many `nodes`.
     pub(super) fn start(
         mesh: Mesh,
-        me: NodeId,
+        nodes: u32,
         local: Arc<dyn Local>,
         table: Processes,
     ) -> Overview {
-        let overview =
-            Overview { mesh: mesh.clone(), me, local, table, peers: watch::Sender::default() };
+        let (me, (peers, is_introduced)) = (mesh.node(), Default::default());
+        let overview = Overview { mesh: mesh.clone(), me, local, table, peers, is_introduced };
         mesh.register(Topic::Administration, Arc::new(overview.clone()));
+        tokio::spawn(overview.clone().introduce(nodes));
         overview
+    }
+
+    /// Asks everyone once, when so many `nodes` answer: who replies has heard all that this node has said of itself.
+    async fn introduce(self, nodes: u32) {
+        let others = usize::try_from(nodes.saturating_sub(1)).unwrap_or(usize::MAX);
+        let _ = self.peers.subscribe().wait_for(|peers| peers.len() >= others).await;
+        self.nodes().await;
+        self.is_introduced.send_replace(true);
+    }
+
+    /// Waits until the others know that this node answers. That costs them nothing, however often it is given up.
+    pub(super) async fn introduced(&self) {
+        let _ = self.is_introduced.subscribe().wait_for(|is| *is).await;
     }
 
     fn everyone(&self) -> Vec<NodeId> {

@@ -303,7 +303,7 @@ async fn serve_node(start: Start) -> Result<End> {
         tree.clone(),
         volumes.clone(),
     );
-    let overview = Overview::start(mesh.clone(), config.node, Arc::new(local), processes.clone());
+    let overview = Overview::start(mesh.clone(), config.nodes, Arc::new(local), processes.clone());
     let admits = config.admits;
     let volumes = (tree.clone(), volumes, mounts, machine);
     let parts = (names, founder, tree_users);

@@ -44,6 +44,17 @@ fn programs_run_over_a_link_that_delays_and_loses() {
     assert_eq!(sum.as_bytes(), native.stdout);
 }
 
+#[test]
+fn nodes_start_that_are_continents_apart() {
+    let Some(mut lab) = start_with("far", WAITS, |lab| lab.arg("--latency=110ms")) else { return };
+    let nodes: Vec<serde_json::Value> =
+        serde_json::from_str(&lab.ask(&["nodes", "--json"])).unwrap();
+    lab.input.write_all(b"0\n").unwrap();
+    assert_eq!(lab.end(), 0);
+    let far = nodes.iter().filter(|node| node["rtt_us"].as_u64() >= Some(220_000));
+    assert_eq!(far.count(), 2, "{nodes:?}");
+}
+
 /// A port of this machine leads to a server of the fabric, wherever it runs, with all bytes and each end of a connection.
 #[test]
 fn a_server_is_reached_from_outside() {
