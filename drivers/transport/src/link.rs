@@ -19,6 +19,7 @@ use crate::{
 use bytes::Bytes;
 use dunix_ids::NodeId;
 use dunix_membership::KeepAlive;
+use dunix_membership::Watched;
 use dunix_wire::{
     MESSAGE_BYTES_MAX, Topic,
     frame::{FounderWord, Header, Kind, Lane},
@@ -230,10 +231,14 @@ impl Link {
         }
     }
 
-    /// Has the connections watched from now on, or only while something is said on them.
-    pub(crate) fn set_watched(&self, is_watched: bool) {
-        for outbox in &self.outboxes {
-            outbox.set_watched(is_watched);
+    /// Has these connections watched from now on, and the others only while something is said on them.
+    pub(crate) fn set_watched(&self, watched: Watched) {
+        for lane in Lane::ALL {
+            self.outbox(lane).set_watched(match watched {
+                Watched::Nothing => false,
+                Watched::Peer => lane == Lane::Control,
+                Watched::Link => true,
+            });
         }
     }
 

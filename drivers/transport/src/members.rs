@@ -286,8 +286,8 @@ impl Members {
                 Effect::Dial { node, endpoint } => self.dial(node, endpoint),
                 Effect::Up { node, link } => self.up(node, link),
                 Effect::Down { node, link } => self.down(node, link),
-                Effect::Watch { node, is_watched, .. } => {
-                    self.with_link(node, |link| link.set_watched(is_watched));
+                Effect::Watch { node, watched, .. } => {
+                    self.with_link(node, |link| link.set_watched(watched));
                 }
                 Effect::Alarm { node, .. } => self.with_link(node, Link::alarm),
                 Effect::Refuse { link } => tracing::warn!(link, "no room for another peer"),

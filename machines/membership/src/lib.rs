@@ -11,7 +11,7 @@
 //!
 //! Not every node watches every other, which would cost each the more the more there are. Each watches the next
 //! [`WATCHED`] by number, going round, and of the others one after the other for a while. Who finds an answer late raises an
-//! alarm, long before that peer counts as dead: then everyone watches everyone for a while, so that all who cannot be
+//! alarm, long before that peer counts as dead: then everyone watches everyone for a while, by one connection, so that all who cannot be
 //! reached are found at once, however many they are, and by all at nearly the same time.
 //!
 //! Invariants: at most one link counts for a peer; `Up` and `Down` of a peer alternate, beginning
@@ -92,10 +92,21 @@ pub enum Effect {
     Down { node: NodeId, link: u64 },
     /// Close a link that never counted.
     Refuse { link: u64 },
-    /// Watch the peer's link, or no longer: links are not watched when they come up.
-    Watch { node: NodeId, link: u64, is_watched: bool },
+    /// Watch this much of the peer from now on: nothing, when its link comes up.
+    Watch { node: NodeId, link: u64, watched: Watched },
     /// Tell the peer that somebody may be dead.
     Alarm { node: NodeId, link: u64 },
+}
+
+/// What is asked for proofs of life though nothing is said there.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Watched {
+    #[default]
+    Nothing,
+    /// One connection, which tells whether the peer lives.
+    Peer,
+    /// Each connection of the link: one of them may be lost alone.
+    Link,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -111,7 +122,7 @@ struct Entry {
     claims: Vec<Claim>,
     dialling: bool,
     link: Option<u64>,
-    is_watched: bool,
+    watched: Watched,
 }
 
 /// The members that one node knows.
@@ -249,7 +260,7 @@ impl Membership {
         for claim in &mut entry.claims {
             claim.failures = 0;
         }
-        entry.is_watched = false;
+        entry.watched = Watched::Nothing;
         // The newer link wins: whoever dials again has lost the older one.
         if let Some(link) = entry.link.replace(link) {
             effects.push(Effect::Down { node, link });
@@ -280,7 +291,7 @@ impl Membership {
             return;
         }
         entry.link = None;
-        entry.is_watched = false;
+        entry.watched = Watched::Nothing;
         for claim in &mut entry.claims {
             claim.heard = now;
             claim.dial_after = now + RETRY_MIN;
@@ -299,12 +310,13 @@ impl Membership {
 
     /// Watches whom this node is to watch now, and no others.
     fn watch(&mut self, now: Duration, effects: &mut Vec<Effect>) {
-        let watched = self.to_watch(now);
+        let chosen = self.to_watch(now);
+        let others = if now < self.alarmed_until { Watched::Peer } else { Watched::Nothing };
         for (node, entry) in &mut self.peers {
             let Some(link) = entry.link else { continue };
-            let is_watched = now < self.alarmed_until || watched.contains(node);
-            if core::mem::replace(&mut entry.is_watched, is_watched) != is_watched {
-                effects.push(Effect::Watch { node: *node, link, is_watched });
+            let watched = if chosen.contains(node) { Watched::Link } else { others };
+            if core::mem::replace(&mut entry.watched, watched) != watched {
+                effects.push(Effect::Watch { node: *node, link, watched });
             }
         }
     }
@@ -372,7 +384,8 @@ impl Membership {
         assert!(self.dials_under_way() <= DIALS_MAX, "too many dials");
         assert!(!self.peers.contains_key(&self.own), "this node is no peer of itself");
         for (node, entry) in &self.peers {
-            assert!(!entry.is_watched || entry.link.is_some(), "what is watched is up");
+            let is_watched = entry.watched != Watched::Nothing;
+            assert!(!is_watched || entry.link.is_some(), "what is watched is up");
             assert!(entry.claims.len() <= CLAIMS_MAX, "too many claims");
             assert!(!entry.dialling || *node > self.own, "the higher number dials");
         }

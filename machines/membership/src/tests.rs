@@ -58,7 +58,7 @@ fn failures_back_off_and_a_liar_does_not_hide_the_truth() {
 
 /// What follows a link to one of a few peers.
 fn up_and_watched(node: NodeId, link: u64) -> Vec<Effect> {
-    vec![Effect::Up { node, link }, Effect::Watch { node, link, is_watched: true }]
+    vec![Effect::Up { node, link }, Effect::Watch { node, link, watched: Watched::Link }]
 }
 
 #[test]
@@ -140,8 +140,10 @@ fn with_peers(own: u32, peers: &[u32]) -> (Membership, BTreeSet<u32>) {
 fn follow(watched: &mut BTreeSet<u32>, effects: Vec<Effect>) {
     for effect in effects {
         match effect {
-            Effect::Watch { node, is_watched: true, .. } => assert!(watched.insert(node.0)),
-            Effect::Watch { node, .. } => assert!(watched.remove(&node.0)),
+            Effect::Watch { node, watched: Watched::Nothing, .. } => {
+                assert!(watched.remove(&node.0));
+            }
+            Effect::Watch { node, .. } => drop(watched.insert(node.0)),
             _ => {}
         }
     }
@@ -185,7 +187,8 @@ fn a_doubt_alarms_everyone_who_would_not_look_anyway() {
     // Who is told does not tell others.
     let (mut members, mut watched) = with_peers(1, &peers);
     let effects = members.step(at(0), Input::Alarm);
-    assert!(!effects.iter().any(|effect| matches!(effect, Effect::Alarm { .. })));
+    let is_of_life = |it: &Effect| matches!(it, Effect::Watch { watched: Watched::Peer, .. });
+    assert!(effects.iter().all(is_of_life), "and asks on one connection: {effects:?}");
     follow(&mut watched, effects);
     assert_eq!(watched.len(), peers.len());
 }

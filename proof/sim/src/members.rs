@@ -6,7 +6,7 @@ use crate::{
     world::{End, Event, World},
 };
 use dunix_ids::NodeId;
-use dunix_membership::{Effect, Endpoint, Input, KeepAlive, Pulse};
+use dunix_membership::{Effect, Endpoint, Input, KeepAlive, Pulse, Watched};
 use dunix_migration::Input as MoveInput;
 use std::{net::Ipv6Addr, time::Duration};
 
@@ -40,7 +40,9 @@ impl World {
                 Effect::Up { node: peer, link } => self.peer_is_up(node, peer, link_of(link)),
                 Effect::Down { node: peer, link } => self.peer_is_down(node, peer, link_of(link)),
                 Effect::Refuse { link } => self.close(link_of(link), node),
-                Effect::Watch { node: peer, is_watched, .. } => {
+                Effect::Watch { node: peer, watched, .. } => {
+                    // A link is one connection here.
+                    let is_watched = watched != Watched::Nothing;
                     self.look_after(node, peer, |watch| watch.set_watched(now, is_watched));
                 }
                 Effect::Alarm { node: peer, .. } => self.post(node, peer, Payload::Alarm),
