@@ -12,6 +12,8 @@ const KERNEL_MIN: (u32, u32) = (6, 1);
 const DESCRIPTORS_BASE: u64 = 64;
 /// Descriptors of the owner that a node costs (pidfds, lifeline, mounts, the installer's socket).
 const DESCRIPTORS_PER_NODE: u64 = 9;
+/// The mode of Yama in which not even root may read another process (ptrace(2)).
+const YAMA_NO_ATTACH: u64 = 3;
 
 /// Something that the host lacks.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,8 +48,14 @@ pub fn check_host(nodes: u32, controllers: &[&str]) -> Vec<Finding> {
     );
     check_namespaces(&mut need);
     check_seccomp(&mut need);
+    need(
+        number_in("/proc/sys/kernel/yama/ptrace_scope") != Some(YAMA_NO_ATTACH),
+        "access to the memory of programs",
+        "boot with kernel.yama.ptrace_scope at 2 or less",
+    );
     need(is_character_device("/dev/fuse"), "/dev/fuse", "load the module fuse (CONFIG_FUSE_FS)");
     need(Path::new("/proc/sys/net/ipv6").exists(), "IPv6", "enable it (CONFIG_IPV6)");
+    check_neighbours(nodes, &mut need);
     let hierarchies = cgroup::hierarchies().unwrap_or_default();
     for controller in controllers {
         let has_it = hierarchies.iter().any(|found| found.controllers.contains(controller));
@@ -74,8 +82,19 @@ fn check_namespaces(need: &mut impl FnMut(bool, &str, &str)) {
         let present = Path::new(&format!("/proc/self/ns/{kind}")).exists();
         need(present, &format!("{kind} namespaces"), option);
     }
-    let most = fs::read_to_string("/proc/sys/user/max_user_namespaces").unwrap_or_default();
-    need(most.trim() != "0", "user namespaces", "raise user.max_user_namespaces");
+    let most = number_in("/proc/sys/user/max_user_namespaces");
+    need(most != Some(0), "user namespaces", "raise user.max_user_namespaces");
+}
+
+/// All namespaces share one table of neighbours, of which only the first shows the size. It is 1,024 unless somebody has changed it (arp(7)).
+fn check_neighbours(nodes: u32, need: &mut impl FnMut(bool, &str, &str)) {
+    let wanted = u64::from(nodes) * (u64::from(nodes) + 1);
+    let most = number_in("/proc/sys/net/ipv6/neigh/default/gc_thresh3");
+    need(
+        most.is_none_or(|most| most >= wanted),
+        &format!("room for the neighbours of {nodes} nodes"),
+        &format!("sysctl net.ipv6.neigh.default.gc_thresh3={}", wanted.next_power_of_two()),
+    );
 }
 
 fn check_seccomp(need: &mut impl FnMut(bool, &str, &str)) {
@@ -85,6 +104,11 @@ fn check_seccomp(need: &mut impl FnMut(bool, &str, &str)) {
         "seccomp user notification",
         "Linux 5.0 with CONFIG_SECCOMP_FILTER; its WAIT_KILLABLE_RECV has 5.19",
     );
+}
+
+/// Reads a setting of the kernel; `None` if this one has no such.
+fn number_in(path: &str) -> Option<u64> {
+    fs::read_to_string(path).ok()?.trim().parse().ok()
 }
 
 fn is_character_device(path: &str) -> bool {
