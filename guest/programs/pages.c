@@ -15,6 +15,7 @@
 #include <string.h>
 #include <sys/ioctl.h>
 #include <sys/mman.h>
+#include <sys/prctl.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
@@ -317,6 +318,8 @@ int main(int argc, char **argv) {
         return 2;
     pages = atol(argv[2]) << 8;
     seed = mix(atol(argv[3]));
+    // As a process that arrives: a page that comes ahead would bring a huge one, with zeros in the place of those that follow.
+    must(!prctl(PR_SET_THP_DISABLE, 1, 0, 0, 0), "prctl");
     must(mmap(HEAP, pages * PAGE, PROT_READ | PROT_WRITE,
               MAP_PRIVATE | MAP_ANONYMOUS | MAP_FIXED_NOREPLACE, -1, 0) == HEAP,
          "mmap");

@@ -3,6 +3,7 @@
 
 use dunix_files::{Backing, Earlier, Files, LowerConfig, VolumeConfig, loopback::Loopback};
 use dunix_ids::{NodeId, VolumeId};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::{
     fs::File,
     os::{fd::OwnedFd, unix::net::UnixStream},
@@ -17,6 +18,9 @@ const INSIDE: &str = "DUNIX_FILES_INSIDE";
 /// Runs `body` in a mount namespace of its own, by running this test once more under unshare(1).
 pub(crate) fn in_private_namespace(test: &str, body: impl FnOnce()) {
     if std::env::var_os(INSIDE).is_some() {
+        // As a daemon does.
+        let most = getrlimit(Resource::Nofile).maximum;
+        setrlimit(Resource::Nofile, Rlimit { current: most, maximum: most }).expect("it may");
         return body();
     }
     let exe = std::env::current_exe().expect("own path");

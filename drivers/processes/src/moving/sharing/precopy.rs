@@ -367,6 +367,8 @@ mod tests {
     #[test]
     fn only_what_was_written_is_sent_again() {
         let (bytes, own) = (PAGES * PAGE, std::process::id());
+        // Else a write would bring its neighbours, too.
+        rustix::thread::disable_transparent_huge_pages(true).unwrap();
         // So much is always mapped afresh: nobody has touched it.
         let fresh = vec![0_u8; 64 << 20];
         let start = (fresh.as_ptr() as u64).next_multiple_of(PAGE_BYTES);
