@@ -128,7 +128,8 @@ pub(super) fn start_reader(
     outgoing: Outgoing,
 ) -> io::Result<()> {
     let stream = end.stream();
-    let is_terminal = stream == Stream::STDIN && isatty(&end);
+    let is_standard = stream == Stream::STDIN;
+    let is_terminal = is_standard && isatty(&end);
     thread::Builder::new().name(format!("input {}", stream.0)).spawn(move || {
         let mut buffer = vec![0; DATA_BYTES_MAX];
         if is_terminal {
@@ -139,7 +140,7 @@ pub(super) fn start_reader(
             while is_terminal && !terminal::is_foreground() {
                 thread::sleep(FOREGROUND_PAUSE);
             }
-            if stream == Stream::STDIN && terminal::resume() {
+            if is_standard && terminal::resume() {
                 let _ = outgoing.blocking_send(ClientFrame::Resize(terminal::size()));
             }
             let room = room.min(buffer.len());
@@ -162,7 +163,7 @@ pub(super) fn start_reader(
                 }
                 Ok(length) => {
                     credit.take(length);
-                    if stream == Stream::STDIN {
+                    if is_standard {
                         terminal::note_keys(&buffer[..length]);
                     }
                     ClientFrame::Input { stream, bytes: ByteBuf::from(&buffer[..length]) }
