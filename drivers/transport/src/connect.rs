@@ -14,10 +14,11 @@ use dunix_wire::{
     frame::{HEADER_BYTES, Header, Hello, Kind, Lane, PROTOCOL_VERSION},
     joining::{self, JoinAnswer, JoinQuestion, JoinRefusal, NodePlace},
 };
+use rustix::net::sockopt;
 use std::{
     io,
     net::{Ipv6Addr, SocketAddr, SocketAddrV6},
-    os::fd::AsFd,
+    os::fd::{AsFd, BorrowedFd},
     sync::Arc,
     time::Duration,
 };
@@ -30,6 +31,12 @@ use tokio_rustls::{TlsConnector, server::TlsStream};
 
 /// Time for connecting, TLS and greeting together.
 pub(crate) const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// An idle connection is probed this often by the kernel of who has dialled. Firewalls forget one after as little as four minutes, and drop what
+/// comes on it then; among more than some thirty nodes its turn to be watched comes later.
+const IDLE_MAX: Duration = Duration::from_secs(180);
+/// Between probes that get no answer.
+const PROBE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// The first byte outside of TLS.
 const PLAIN_TEXT_BEGINS: u8 = b'P';
@@ -115,6 +122,7 @@ impl Way {
             None => TcpSocket::new_v6()?,
             Some(sockets) => {
                 let socket = tokio::task::spawn_blocking(move || sockets.stream()).await??;
+                keep_known(socket.as_fd())?;
                 TcpSocket::from_std_stream(socket)
             }
         };
@@ -368,6 +376,13 @@ pub(crate) async fn hear<S: AsyncRead + Unpin>(
     let mut body = vec![0; header.length as usize];
     stream.read_exact(&mut body).await?;
     Ok((header, body))
+}
+
+/// Keeps the connection of a machine's socket in the tables of firewalls (tcp(7)).
+fn keep_known(socket: BorrowedFd<'_>) -> rustix::io::Result<()> {
+    sockopt::set_tcp_keepidle(socket, IDLE_MAX)?;
+    sockopt::set_tcp_keepintvl(socket, PROBE_INTERVAL)?;
+    sockopt::set_socket_keepalive(socket, true)
 }
 
 pub(crate) fn refused(reason: impl Into<String>) -> ConnectError {

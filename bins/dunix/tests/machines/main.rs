@@ -348,6 +348,11 @@ fn machines_with_a_router_between_them_are_one_fabric() {
         assert!(lists(&["n1", "n2", "n3"])(&machine.dunix(&["nodes", "--json"])));
     }
     assert_eq!(three.dunix(&["run", "--node", "n2", "--", "echo", "far"]), "far\n");
+    rig::wait_until("n1's kernel probes all its connections within three minutes", || {
+        let sockets = ["netns", "exec", &routes.spaces()[0], "ss", "-Hto", "state", "established"];
+        let sockets = Command::new("ip").args(sockets).output().expect("ip runs").stdout;
+        String::from_utf8_lossy(&sockets).matches("timer:(keepalive,2min").count() == 6
+    });
     drop(three);
     let three = start(3, &["--peer", "10.0.1.2"]);
     assert_eq!(two.dunix(&["run", "--node", "n3", "--", "echo", "back"]), "back\n");
