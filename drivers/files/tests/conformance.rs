@@ -242,7 +242,8 @@ fn attributes_are_those_after_a_node_s_own_changes() {
             fs::hard_link(&path, dir.join("second")).expect("link");
             assert_eq!(stat(&path).nlink(), links + 1);
             fs::create_dir(dir.join("more")).expect("mkdir");
-            assert_eq!(stat(&dir).nlink(), subdirs + 1);
+            // Btrfs does not count them.
+            assert_eq!(stat(&dir).nlink(), if subdirs == 1 { 1 } else { subdirs + 1 });
             fs::remove_file(dir.join("second")).expect("unlink");
             assert_eq!(stat(&path).nlink(), links);
             fs::remove_dir(dir.join("more")).expect("rmdir");

@@ -78,10 +78,11 @@ fn a_directory_is_followed_where_no_name_is_used() {
         let seen = || open.metadata().map(|stat| (stat.len(), stat.nlink())).expect("fstat");
         fabric.on_host("seq 20000 | xargs touch; mkdir new");
         assert_eq!(seen(), (4, 1));
-        assert_eq!(shell(&fabric.mounts[1], "stat -c %h new"), "2\n");
+        let links = |root| shell(root, "stat -c %h new");
+        assert_eq!(links(&fabric.mounts[1]), links(&fabric.lower));
         fabric.on_host("echo two >> d/f; rm d/f; mkdir new/e");
         assert_eq!(seen(), (8, 0));
-        assert_eq!(shell(&fabric.mounts[1], "stat -c %h new"), "3\n");
+        assert_eq!(links(&fabric.mounts[1]), links(&fabric.lower));
     });
 }
 

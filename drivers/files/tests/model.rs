@@ -13,6 +13,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+const EEXIST: i32 = 17;
+const ENOTEMPTY: i32 = 39;
 const ESTALE: i32 = 116;
 
 #[derive(Clone, Debug)]
@@ -47,6 +49,12 @@ fn fill(root: &Path) {
     symlink("d/a", root.join("l")).expect("symlink");
 }
 
+/// Links of something below `root`. Where that counts no subdirectories, as on Btrfs, a view counts those of its own directories all the same.
+fn links(root: &Path, meta: &fs::Metadata) -> u64 {
+    let is_uncounted = meta.is_dir() && fs::metadata(root).expect("stat").nlink() == 1;
+    if is_uncounted { 1 } else { meta.nlink() }
+}
+
 /// Returns what was seen.
 fn run(root: &Path, verb: &Verb) -> io::Result<Vec<u8>> {
     let at = |path: &str| root.join(path);
@@ -56,7 +64,7 @@ fn run(root: &Path, verb: &Verb) -> io::Result<Vec<u8>> {
             let meta = fs::symlink_metadata(at(path))?;
             return Ok(format!(
                 "{:?}",
-                (meta.mode(), meta.nlink(), meta.is_file().then_some(meta.len()))
+                (meta.mode(), links(root, &meta), meta.is_file().then_some(meta.len()))
             )
             .into());
         }
@@ -77,6 +85,10 @@ fn run(root: &Path, verb: &Verb) -> io::Result<Vec<u8>> {
             Err(error) if error.raw_os_error() == Some(ESTALE) => {
                 let _ = [from, to].map(|path| fs::symlink_metadata(at(path)));
                 fs::rename(at(from), at(to))
+            }
+            // XFS says so for a directory that is not empty, as POSIX allows.
+            Err(error) if error.raw_os_error() == Some(EEXIST) => {
+                Err(io::Error::from_raw_os_error(ENOTEMPTY))
             }
             result => result,
         },
@@ -138,7 +150,7 @@ fn describe(root: &Path) -> BTreeMap<PathBuf, (u32, u64, PathBuf, Vec<u8>)> {
                 assert_eq!(meta.len(), data.len() as u64, "{}", path.display());
             }
             let same = first.entry(meta.ino()).or_insert_with(|| path.clone()).clone();
-            found.insert(path, (meta.mode(), meta.nlink(), same, data));
+            found.insert(path, (meta.mode(), links(root, &meta), same, data));
         }
     }
     found

@@ -157,7 +157,7 @@ pub struct Attr {
     pub kind: Kind,
     /// Permission, set-id and sticky bits (07777).
     pub mode: u32,
-    /// Names of a file; subdirectories and two of a directory.
+    /// Names of a file; subdirectories and two of a directory, or 1 if its file system does not count them.
     pub nlink: u32,
     /// Owner, as guests see it.
     pub uid: u32,

@@ -135,9 +135,9 @@ impl Tree {
         if let Some(new) = new {
             dir.add(name, new, true, place);
         }
-        if let Some(attr) = meta.as_mut().map(|meta| &mut meta.attr) {
-            (attr.mtime, attr.ctime) = (now, now);
-            attr.nlink = (attr.nlink + u32::from(is_dir) - u32::from(was_dir)).max(1);
+        if let Some(meta) = meta {
+            (meta.attr.mtime, meta.attr.ctime) = (now, now);
+            meta.add_subdirs(i32::from(is_dir) - i32::from(was_dir));
         }
         removed
     }

@@ -558,6 +558,16 @@ impl Default for Tree {
     }
 }
 
+impl Meta {
+    /// Has a directory's links follow its subdirectories. Btrfs and overlays show one link, which says that they are not counted: who found two
+    /// there would take it for a directory that has none (fts(3)).
+    fn add_subdirs(&mut self, change: i32) {
+        if self.attr.nlink > 1 {
+            self.attr.nlink = self.attr.nlink.saturating_add_signed(change).max(1);
+        }
+    }
+}
+
 impl Node {
     fn of_lower(kind: Kind, origin: Origin) -> Node {
         let dir = (kind == Kind::Directory).then(|| {

@@ -409,10 +409,8 @@ impl Tree {
     }
 
     fn add_subdirs(&mut self, parent: Ino, change: i32) {
-        if let Ok(meta) = self.meta_mut(parent)
-            && meta.attr.nlink > 0
-        {
-            meta.attr.nlink = meta.attr.nlink.saturating_add_signed(change).max(1);
+        if let Ok(meta) = self.meta_mut(parent) {
+            meta.add_subdirs(change);
         }
     }
 

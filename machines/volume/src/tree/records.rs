@@ -559,7 +559,7 @@ impl Restoring {
         let is_dir = |ino: u64| tree.nodes.get(&ino).is_some_and(|node| node.dir.is_some());
         let subdirs = children.filter(|entry| is_dir(entry.ino)).count();
         if let Some(node) = tree.nodes.get_mut(&dir) {
-            if let Some(meta) = &mut node.meta {
+            if let Some(meta) = node.meta.as_mut().filter(|meta| meta.attr.nlink != 1) {
                 meta.attr.nlink = u32::try_from(subdirs + 2).unwrap_or(u32::MAX);
             }
             filled.parent = node.dir.as_ref().map_or(dir, |known| known.parent);

@@ -85,6 +85,19 @@ fn find(tree: &mut Tree, path: &str) -> Result<Ino, Errno> {
 }
 
 #[test]
+fn subdirectories_stay_uncounted_where_the_lower_does_not_count_them() {
+    let mut tree = Tree::new();
+    tree.statted(Ino::ROOT, LowerStat { attr: attr(Kind::Directory, 1), target: vec![] });
+    let e = find(&mut tree, "e").expect("e");
+    for (from, to) in [(Ino::ROOT, e), (e, Ino::ROOT)] {
+        let moved =
+            ask(&mut tree, |tree| tree.rename((from, b"d"), (to, b"d"), RenameMode::Replace, NOW));
+        assert_eq!(moved, Ok(None));
+        assert_eq!(tree.attr(Ino::ROOT).map(|attr| attr.nlink), Ok(1));
+    }
+}
+
+#[test]
 fn hard_links_of_the_lower_share_a_number() {
     let mut tree = Tree::new();
     let x = find(&mut tree, "d/x").expect("x");
