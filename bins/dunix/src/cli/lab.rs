@@ -78,8 +78,8 @@ pub struct LabArgs {
 pub enum LabRoot {
     /// What an unprivileged user of this machine can read; changes are kept apart and thrown away
     Cow,
-    /// This machine's root file system, read as its root reads it and without FUSE; changes are kept
-    /// apart and thrown away. For one node only
+    /// This machine's root file system, without those mounted on it, read as its root reads it and
+    /// without FUSE; changes are kept apart and thrown away. For one node only
     Host,
 }
 

@@ -6,6 +6,7 @@ use dunix_lab::traces::descendants;
 use rustix::process::Signal;
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::PoisonError;
@@ -18,7 +19,12 @@ fn the_host_s_root_is_shown_and_not_changed() {
         return dunix_skip::skip(format!("this host lacks {lacks:?}"));
     }
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
-    let folder = std::env::temp_dir().join(format!("dunix-root-host-{}", std::process::id()));
+    // Other file systems do not show, and /tmp is often one.
+    let device = |path: &Path| fs::metadata(path).ok().map(|found| found.dev());
+    let root = Path::new("/");
+    let mut places = ["/tmp", "/var/tmp"].map(Path::new).into_iter();
+    let place = places.find(|place| device(place) == device(root)).unwrap_or(root);
+    let folder = place.join(format!("dunix-root-host-{}", std::process::id()));
     fs::create_dir(&folder).unwrap();
     fs::write(folder.join("kept"), "before").unwrap();
     fs::write(folder.join("gone"), "before").unwrap();
