@@ -98,7 +98,8 @@ pub(crate) async fn nothing_is_left(node: &Processes) {
 
 /// A directory of this test, emptied by [`start`]'s caller at its end.
 pub(crate) fn scratch() -> std::path::PathBuf {
-    let path = std::env::temp_dir().join(format!("dunix-processes-{}", std::process::id()));
+    // It stands for the tree. /tmp may be in memory, which counts as one node's alone.
+    let path = std::path::PathBuf::from(format!("/var/tmp/dunix-processes-{}", std::process::id()));
     std::fs::create_dir_all(&path).unwrap();
     path
 }
@@ -119,6 +120,7 @@ pub(crate) fn command(words: &[&str], input: OwnedFd, output: &OwnedFd) -> RunSp
             b"PATH=/usr/bin:/bin".to_vec(),
             b"LC_ALL=C".to_vec(),
             format!("T={}", scratch().display()).into_bytes(),
+            format!("TMPDIR={}", scratch().display()).into_bytes(),
         ],
         cwd: b"/".to_vec(),
         umask: 0o22,
