@@ -54,8 +54,7 @@ pub(crate) struct Ring {
 /// A caller has his number as long as he waits.
 impl Tenant for Ring {
     fn check(&self) -> Result<()> {
-        let is_pending = || self.listener.is_pending(self.notification.id);
-        rustix::io::retry_on_intr(is_pending).map_err(|_| Errno::SRCH)
+        self.listener.is_pending(self.notification.id).map_err(|_| Errno::SRCH)
     }
 
     fn written(&self, address: u64) {

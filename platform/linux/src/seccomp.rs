@@ -1,9 +1,11 @@
 //! Seccomp notifications (seccomp_unotify(2)): receiving, answering, adding descriptors.
 //!
 //! Owns: the ioctl numbers and layouts. Invariant: a [`Notification`] is only data; answering one
-//! whose caller is gone is [`Errno::NOENT`], which callers treat as nothing left to do.
+//! whose caller is gone is [`Errno::NOENT`], which callers treat as nothing left to do. A signal or a stop
+//! of who answers changes nothing for the caller.
 
 use crate::{Errno, Result, check};
+use rustix::io::retry_on_intr;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
 
 /// A system call that waits for its answer.
@@ -66,8 +68,6 @@ const ADD_FD: u64 = ioctl_number(1, 3, size_of::<AddFd>());
 const SET_FLAGS: u64 = ioctl_number(1, 4, size_of::<u64>());
 /// `SECCOMP_ADDFD_FLAG_SETFD`.
 const ADD_FD_SET: u32 = 1 << 0;
-/// `SECCOMP_ADDFD_FLAG_SEND`.
-const ADD_FD_SEND: u32 = 1 << 1;
 /// `SECCOMP_USER_NOTIF_FD_SYNC_WAKE_UP`.
 const SYNC_WAKE_UP: libc::c_ulong = 1;
 
@@ -109,28 +109,24 @@ impl Listener {
             flags: 0,
         };
         // SAFETY: `response` has the layout and size that SEND encodes.
-        check(unsafe { libc::ioctl(self.raw(), SEND, &raw const response) }.into())?;
-        Ok(())
+        unsafe { self.ask(SEND, &response) }.map(drop)
     }
 
     /// Gives the caller a descriptor with `O_CLOEXEC` and returns its number there.
     pub fn add_fd(&self, id: u64, fd: BorrowedFd<'_>) -> Result<RawFd> {
-        self.add(id, fd, 0)
+        self.add(id, fd, (0, 0), libc::O_CLOEXEC.cast_unsigned())
     }
 
     /// Gives the caller a descriptor at a number of our choice; whatever is open there is closed.
     pub fn set_fd(&self, id: u64, fd: BorrowedFd<'_>, number: RawFd) -> Result<()> {
         let number = u32::try_from(number).map_err(|_| Errno::BADF)?;
-        let source = u32::try_from(fd.as_raw_fd()).map_err(|_| Errno::BADF)?;
-        let add = AddFd { id, flags: ADD_FD_SET, source, number, number_flags: 0 };
-        // SAFETY: `add` has the layout and size that ADD_FD encodes.
-        check(unsafe { libc::ioctl(self.raw(), ADD_FD, &raw const add) }.into())?;
-        Ok(())
+        self.add(id, fd, (ADD_FD_SET, number), 0).map(drop)
     }
 
     /// Gives the caller a descriptor with `O_CLOEXEC`; its number there is the call's answer.
     pub fn answer_fd(&self, id: u64, fd: BorrowedFd<'_>) -> Result<()> {
-        self.add(id, fd, ADD_FD_SEND).map(drop)
+        // Not in one step (`SECCOMP_ADDFD_FLAG_SEND`): if that is interrupted before the caller runs, he gets 0 and no descriptor.
+        self.answer(id, self.add_fd(id, fd)?.into())
     }
 
     /// Tells whether the caller still waits for the answer; [`Errno::NOENT`] if not.
@@ -138,17 +134,30 @@ impl Listener {
     /// What was read from the caller's memory before a successful test is the caller's.
     pub fn is_pending(&self, id: u64) -> Result<()> {
         // SAFETY: the request reads one u64 at the pointer.
-        check(unsafe { libc::ioctl(self.raw(), ID_VALID, &raw const id) }.into())?;
-        Ok(())
+        unsafe { self.ask(ID_VALID, &id) }.map(drop)
     }
 
-    fn add(&self, id: u64, fd: BorrowedFd<'_>, flags: u32) -> Result<RawFd> {
+    fn add(
+        &self,
+        id: u64,
+        fd: BorrowedFd<'_>,
+        (flags, number): (u32, u32),
+        number_flags: u32,
+    ) -> Result<RawFd> {
         let source = u32::try_from(fd.as_raw_fd()).map_err(|_| Errno::BADF)?;
-        let number_flags = libc::O_CLOEXEC.cast_unsigned();
-        let add = AddFd { id, flags, source, number: 0, number_flags };
+        let add = AddFd { id, flags, source, number, number_flags };
         // SAFETY: `add` has the layout and size that ADD_FD encodes.
-        let number = check(unsafe { libc::ioctl(self.raw(), ADD_FD, &raw const add) }.into())?;
-        RawFd::try_from(number).map_err(|_| Errno::BADF)
+        RawFd::try_from(unsafe { self.ask(ADD_FD, &add) }?).map_err(|_| Errno::BADF)
+    }
+
+    /// Makes a request until no signal comes between. One that was interrupted has had no effect.
+    ///
+    /// # Safety
+    /// It reads a `T`, and writes nothing.
+    unsafe fn ask<T>(&self, request: u64, argument: &T) -> Result<libc::c_long> {
+        let argument = std::ptr::from_ref(argument);
+        // SAFETY: as the caller says.
+        retry_on_intr(|| check(unsafe { libc::ioctl(self.raw(), request, argument) }.into()))
     }
 
     fn raw(&self) -> RawFd {
@@ -159,5 +168,67 @@ impl Listener {
 impl AsFd for Listener {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.0.as_fd()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::waiting_call::WaitingCall;
+    use std::os::fd::FromRawFd;
+    use std::sync::mpsc;
+    use std::time::Duration;
+
+    /// No call of Linux has this number.
+    const RING: u32 = 4711;
+
+    /// Has the calling thread wait for an answer when it makes that call.
+    fn listen() -> Listener {
+        /// `SECCOMP_FILTER_FLAG_NEW_LISTENER`, and `SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV`.
+        const FLAGS: libc::c_ulong = 1 << 3 | 1 << 5;
+        let [load, compare, end] = [0x20, 0x15, 0x06];
+        let step = |code, jf, k| libc::sock_filter { code, jt: 0, jf, k };
+        let mut steps = [
+            step(load, 0, 0),
+            step(compare, 1, RING),
+            step(end, 0, libc::SECCOMP_RET_USER_NOTIF),
+            step(end, 0, libc::SECCOMP_RET_ALLOW),
+        ];
+        let program = libc::sock_fprog { len: 4, filter: steps.as_mut_ptr() };
+        rustix::thread::set_no_new_privs(true).unwrap();
+        let mode = libc::SECCOMP_SET_MODE_FILTER;
+        // SAFETY: reads the program.
+        let fd =
+            check(unsafe { libc::syscall(libc::SYS_seccomp, mode, FLAGS, &raw const program) });
+        // SAFETY: it is new.
+        Listener(unsafe { OwnedFd::from_raw_fd(fd.unwrap().try_into().unwrap()) })
+    }
+
+    #[test]
+    fn a_descriptor_is_given_whatever_interrupts_the_giver() {
+        const ROUNDS: usize = 5000;
+        let ((give, given), (end, ended)) = (mpsc::channel(), mpsc::channel());
+        let caller = std::thread::spawn(move || {
+            give.send(listen()).unwrap();
+            // SAFETY: has no arguments.
+            let answers = (0..ROUNDS).map(|_| unsafe { libc::syscall(RING.into()) });
+            // SAFETY: a number that is not that of standard input is a new one.
+            let is_given = |fd| fd > 0 && unsafe { libc::close(RawFd::try_from(fd).unwrap()) } == 0;
+            answers.filter(|fd| is_given(*fd)).count()
+        });
+        let listener: Listener = given.recv().unwrap();
+        let answer_all = move || {
+            let file = rustix::event::eventfd(0, rustix::event::EventfdFlags::CLOEXEC)?;
+            let next = || retry_on_intr(|| listener.receive());
+            (0..ROUNDS).try_for_each(|_| listener.answer_fd(next()?.id, file.as_fd()))
+        };
+        let giver = WaitingCall::start(answer_all, move |all| end.send(all).unwrap()).unwrap();
+        let answered = loop {
+            match ended.recv_timeout(Duration::from_micros(10)) {
+                Err(mpsc::RecvTimeoutError::Timeout) => giver.interrupt(),
+                answered => break answered.unwrap(),
+            }
+        };
+        assert_eq!((answered, caller.join().unwrap()), (Ok(()), ROUNDS));
     }
 }
