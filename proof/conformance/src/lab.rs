@@ -1,9 +1,10 @@
 //! A lab for the tests, and folders for native runs.
 
-use crate::{Outcome, run_within, wait_within};
+use crate::{Outcome, outcome::run_or_examine, run_within, wait_within};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::{
+    cmp::Reverse,
     fs,
     io::Read,
     os::unix::process::CommandExt,
@@ -34,6 +35,9 @@ const LOGS: &str = "/var/lib/dunix";
 const TROUBLE: [&str; 5] = [" WARN ", " ERROR ", "peer is down", "panicked", "dunix:"];
 const TROUBLE_LINES_MAX: usize = 10;
 const LAST_LINES: usize = 5;
+/// Of how many processes the message of a hang tells, and how long its lines are.
+const EXPLAINED_MAX: usize = 6;
+const LINE_CHARS_MAX: usize = 160;
 
 static SERIAL: AtomicU32 = AtomicU32::new(0);
 
@@ -143,7 +147,26 @@ impl Lab {
 
     /// Runs a command of dunix to its end.
     pub fn dunix(&self, arguments: &[&str]) -> Result<Outcome, String> {
-        run_within(&mut self.command(arguments), COMMAND_LIMIT)
+        run_or_examine(&mut self.command(arguments), COMMAND_LIMIT, || self.standstill())
+    }
+
+    /// For the message of a hang: what the youngest processes wait for, and the nodes' complaints.
+    fn standstill(&self) -> String {
+        let ask = |arguments: &[&str]| {
+            let answer = run_within(&mut self.command(arguments), ANSWER_LIMIT);
+            answer.map_or_else(|error| error, |answer| answer.stdout + &answer.stderr)
+        };
+        let listed = ask(&["ps", "--json"]);
+        let Ok(mut processes) = serde_json::from_str::<Vec<Value>>(&listed) else {
+            return format!("\ndunix ps: {listed}\n{}", self.complaints());
+        };
+        processes.sort_by_key(|process| Reverse(process["started_unix_ms"].as_u64()));
+        let explain = |process: &Value| ask(&["explain", &process["pid"].to_string()]);
+        let explained: String = processes.iter().take(EXPLAINED_MAX).map(explain).collect();
+        // A line with a command has all of its script.
+        let cut = |line: &str| line.chars().take(LINE_CHARS_MAX).chain(['\n']).collect::<String>();
+        let explained: String = explained.lines().map(cut).collect();
+        format!("\n{} processes are there\n{explained}{}", processes.len(), self.complaints())
     }
 
     /// The path of a scenario's own folder, which it is to make.

@@ -13,6 +13,8 @@ use std::{
 
 /// A question starts a program: without a pause they take a processor from what is waited for.
 const ASKING_PAUSE: Duration = Duration::from_millis(20);
+/// How much of an output a message shows, about in bytes.
+const SHOWN_MAX: usize = 400;
 
 /// What a command printed and its status as a shell gives it.
 #[derive(Clone, PartialEq, Eq)]
@@ -47,7 +49,7 @@ impl Outcome {
 
 impl std::fmt::Display for Outcome {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let head: String = self.stdout.chars().take(400).collect();
+        let head: String = self.stdout.chars().take(SHOWN_MAX).collect();
         write!(f, "status {}, stdout {head:?}", self.status)?;
         if self.stderr.is_empty() { Ok(()) } else { write!(f, ", stderr {:?}", self.stderr) }
     }
@@ -55,29 +57,44 @@ impl std::fmt::Display for Outcome {
 
 /// Runs a command to its end; one that takes longer than `limit` is killed with its process group.
 pub fn run_within(command: &mut Command, limit: Duration) -> Result<Outcome, String> {
+    run_or_examine(command, limit, String::new)
+}
+
+/// The same; what `examine` finds of a command that hangs, before that is killed, is part of the error.
+pub(crate) fn run_or_examine(
+    command: &mut Command,
+    limit: Duration,
+    examine: impl FnOnce() -> String,
+) -> Result<Outcome, String> {
     command.stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0);
     let mut child = command.spawn().map_err(|error| format!("{command:?}: {error}"))?;
+    let deadline = Instant::now() + limit;
     let stdout = collect(child.stdout.take());
     let stderr = collect(child.stderr.take());
     let ended = wait_within(&mut child, limit).map_err(|error| error.to_string())?;
-    let hung = ended.is_none();
-    if hung {
+    let findings = ended.is_none().then(examine);
+    if findings.is_some() {
         // Its readers of our pipes go with it.
         let _ = kill_process_group(Pid::from_child(&child), Signal::KILL);
     }
     let status = child.wait().map_err(|error| error.to_string())?;
-    let text = |thread: thread::JoinHandle<Vec<u8>>| {
-        String::from_utf8_lossy(&thread.join().unwrap_or_default()).into_owned()
-    };
-    let (stdout, stderr) = (text(stdout), text(stderr));
-    if hung {
+    let [(stdout, last), (stderr, _)] =
+        [stdout, stderr].map(|thread| thread.join().unwrap_or((String::new(), deadline)));
+    if let Some(findings) = findings {
+        // What is only slow is silent for a moment.
+        let (limit, silence) = (limit.as_secs(), deadline.duration_since(last).as_secs());
+        let (stdout, stderr) = (end_of(&stdout), end_of(&stderr));
         return Err(format!(
-            "hung for {} s; stdout {stdout:?}, stderr {stderr:?}",
-            limit.as_secs()
+            "hung for {limit} s, the last {silence} s without output; stdout {stdout:?}, stderr {stderr:?}{findings}"
         ));
     }
     let status = status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0));
     Ok(Outcome { stdout, stderr, status })
+}
+
+/// As much of the end of an output as a message shows.
+fn end_of(text: &str) -> &str {
+    &text[text.ceil_char_boundary(text.len().saturating_sub(SHOWN_MAX))..]
 }
 
 /// Asks again and again, for half a minute, about what nobody announces; `otherwise` is the error then.
@@ -114,13 +131,36 @@ pub fn wait_within(child: &mut Child, limit: Duration) -> io::Result<Option<Exit
     }
 }
 
-fn collect(source: Option<impl Read + Send + 'static>) -> thread::JoinHandle<Vec<u8>> {
+/// Reads to the end, or to an error: the text, and when the last of it came.
+fn collect(source: Option<impl Read + Send + 'static>) -> thread::JoinHandle<(String, Instant)> {
     thread::spawn(move || {
-        let mut bytes = Vec::new();
+        let (mut bytes, mut last, mut piece) = (Vec::new(), Instant::now(), [0; 16 << 10]);
         if let Some(mut source) = source {
-            // What was read before an error still counts.
-            let _ = source.read_to_end(&mut bytes);
+            loop {
+                match source.read(&mut piece) {
+                    Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+                    Ok(0) | Err(_) => break,
+                    Ok(count) => bytes.extend_from_slice(&piece[..count]),
+                }
+                last = Instant::now();
+            }
         }
-        bytes
+        (String::from_utf8_lossy(&bytes).into_owned(), last)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_hangs_is_examined_while_it_lives() {
+        let mut command = Command::new("sh");
+        command.args(["-c", "seq 1000; exec sleep 4711"]);
+        let is_there = || Command::new("pgrep").args(["-fx", "sleep 4711"]).output().unwrap();
+        let examine = || format!("; there: {}", is_there().status.success());
+        let error = run_or_examine(&mut command, Duration::from_secs(2), examine).err().unwrap();
+        assert!(error.ends_with(r#"\n1000\n", stderr ""; there: true"#), "{error}");
+        assert!(error.len() < 2 * SHOWN_MAX, "{error}");
+    }
 }
