@@ -627,6 +627,13 @@ impl State {
         }
     }
 
+    /// Who has a host number, or had it last. Of a child that has not run, or has ended before it was named, there is only its
+    /// parent's claim, which is newer than whoever had the number before.
+    pub(crate) fn last_with_host(&self, host: u32) -> Option<Pid> {
+        let claimed = || self.claims.get(&host).copied();
+        self.table.from_host(host).or_else(claimed).or_else(|| self.table.was_host(host))
+    }
+
     /// Remembers the end of a host process that no record names yet.
     pub(crate) fn remember_early_end(&mut self, host_pid: u32, end: (ExitStatus, Rusage)) {
         if self.early_ends.len() >= EARLY_ENDS_MAX {

@@ -173,3 +173,36 @@ fn a_child_gets_the_host_s_number_of_one_whose_output_is_still_on_its_way() {
     assert_eq!((parent.wait().unwrap().code(), rewound.unwrap().success()), (Some(7), true));
     assert_eq!((attached.as_str(), all.contains("starting")), ("-1 3\n", false));
 }
+
+/// A kernel uses the numbers of processes again, soon if `pid_max` is small. A node remembers whose they were.
+#[test]
+fn a_tracer_is_told_of_children_whose_host_numbers_were_others() {
+    let folder = tempfile::tempdir_in("/var/tmp").unwrap();
+    let program = folder.path().join("traces").display().to_string();
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/../../guest/programs/traces.c");
+    assert!(
+        Command::new("cc").args(["-w", "-O1", "-o", &program, source]).status().unwrap().success()
+    );
+    let Some(mut lab) = start("numbers", WAITS) else { return };
+    let run = |script: &str| lab.ask(&["run", "--local", "--cwd", "/", "--", "sh", "-c", script]);
+    let first = run(&program);
+    run("for i in $(seq 2000); do (:); done");
+    for keeper in lab.keepers() {
+        let mut rewind = Command::new("nsenter");
+        rewind.args([
+            "--pid",
+            "--target",
+            &keeper.to_string(),
+            "sysctl",
+            "-q",
+            "kernel.ns_last_pid=1",
+        ]);
+        assert!(rewind.status().unwrap().success());
+    }
+    // Mostly a child has run before its tracer asks.
+    for _ in 0..40 {
+        assert_eq!(run(&program), first);
+    }
+    writeln!(lab.input, "0").unwrap();
+    assert_eq!(lab.end(), 0);
+}

@@ -117,9 +117,7 @@ impl Node {
 
     pub(crate) fn handle_from_host(&self, call: DoorbellCall) {
         let host = u32::try_from(call.arg(1)).unwrap_or(0);
-        // A child that ended before its parent named it is claimed until its end is reported.
-        let pid = self
-            .look(|state| state.table.was_host(host).or_else(|| state.claims.get(&host).copied()));
+        let pid = self.look(|state| state.last_with_host(host));
         call.answer(pid.map_or(0, |pid| i64::from(pid.get())));
     }
 
@@ -136,11 +134,9 @@ impl Node {
         match call.op() {
             OP_TGKILL => is_new_thread(2),
             OP_TO_HOST => is_new_thread(1),
-            OP_FROM_HOST if host != std::process::id() => self.look(|state| {
-                let is_known =
-                    state.table.was_host(host).is_some() || state.claims.contains_key(&host);
-                !is_known && state.awaits_word()
-            }),
+            OP_FROM_HOST if host != std::process::id() => {
+                self.look(|state| state.last_with_host(host).is_none() && state.awaits_word())
+            }
             _ => false,
         }
     }

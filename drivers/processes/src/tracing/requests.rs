@@ -428,10 +428,7 @@ impl Tracer {
             Kind::Enter => 1,
             Kind::Exit { .. } => 2,
             Kind::Event(Event::Fork | Event::Vfork | Event::Clone | Event::VforkDone) => {
-                // The table may have only the parent's word for a child that has not run yet.
-                let child = self.node.look(|state| {
-                    state.table.was_host(born).or_else(|| state.claims.get(&born).copied())
-                });
+                let child = self.node.look(|state| state.last_with_host(born));
                 child.map_or(0, |child| u64::from(child.get()))
             }
             Kind::Event(Event::Exec) => record.former.or(own).map_or(0, |tid| u64::from(tid.get())),
