@@ -4,7 +4,7 @@ use crate::call::DoorbellCall;
 use crate::config::{Decision, PlaceQuestion, PlaceWish, Placement, Policy, Priority, StayHere};
 use crate::host;
 use crate::node::{Node, State, Ticket, TicketExe};
-use crate::remote::Destination;
+use crate::remote::{Destination, MEMORY_FOLDER};
 use dunix_guest_abi::doorbell::{EXEC_BRIEF, EXEC_KEEPS_PROGRAM, ExecRequest, PATH_BYTES};
 use dunix_ids::Pid;
 use dunix_linux::{Errno, Result};
@@ -71,6 +71,9 @@ impl Node {
             return self.exec_here(call, ticket, "it had threads, which its exec has ended".into());
         }
         let exe_path = ticket.exe_path.clone();
+        if may_go && self.below_root(exe_path.clone()).starts_with(MEMORY_FOLDER) {
+            return self.exec_here(call, ticket, "its program is in this node's /dev/shm".into());
+        }
         let (wish, priority) = (ticket.wish, Priority::of(caller.host_tid));
         let (pid, is_root) = (caller.pid, false);
         let (host_pid, parent_host_pid, brood) = self.look(|state| {
@@ -131,7 +134,7 @@ impl Node {
         }
     }
 
-    /// Answers with a descriptor of the file that has shim and arena. To give one takes two wakes, both on other processors; so one will do that
+    /// Answers with a descriptor of the file that has shim and arena. To give one takes three wakes, two of them on other processors; so one will do that
     /// the caller has `kept`.
     pub(crate) fn answer_with_shim(&self, call: DoorbellCall, kept: Option<u32>) {
         match kept {

@@ -26,6 +26,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("marks_of_memory_go_along", marks_of_memory_go_along),
     Scenario::new("files_of_nodes_are_told_apart", files_of_nodes_are_told_apart),
     Scenario::new("a_message_queue_is_one_for_all_nodes", a_message_queue_is_one_for_all_nodes),
+    Scenario::new("programs_in_memory_are_sent_nowhere", programs_in_memory_are_sent_nowhere),
 ];
 
 const TURNS: &str = include_str!("turns.py");
@@ -394,4 +395,15 @@ sys.stdin.read()";
     let ((one, pid), (two, _)) = (start("n1")?, start("n2")?);
     super::volumes::done(&lab, &["move", pid.trim(), "n2"])?;
     one.end("").and(two.end(""))
+}
+
+/// No other node has the file of a program in `/dev/shm`, so none is asked to start it.
+fn programs_in_memory_are_sent_nowhere(lab: &Lab) -> Verdict {
+    let script = "cp /bin/echo /dev/shm/unsent; for i in 1 2 3 4 5 6; do /dev/shm/unsent -n $i; done; rm /dev/shm/unsent";
+    let found = lab.script("--spread", script)?;
+    let logs = lab.dunix(&["logs"])?;
+    match logs.stdout.lines().find(|line| line.contains("/dev/shm/unsent")) {
+        None if found.stdout == "123456" && logs.status == 0 => Ok(()),
+        line => Err(format!("{found}; logged: {line:?} {}", logs.stderr)),
+    }
 }
