@@ -29,6 +29,7 @@ use dunix_membership::{Admissions, Effect, Endpoint, Input, Lease, Membership};
 use dunix_wire::{beacon::Beacon, frame::Lane, joining::NodePlace};
 use std::{
     collections::{BTreeMap, VecDeque},
+    io,
     net::SocketAddr,
     sync::Arc,
     time::Duration,
@@ -455,6 +456,10 @@ async fn accept(greeter: &Greeter, sender: &mpsc::Sender<News>, tcp: TcpStream, 
                 Caller::Newcomer(asked) => News::Asked(asked),
             };
             let _ = sender.send(news).await;
+        }
+        // Somebody has looked whether the port is open.
+        Err(ConnectError::Socket(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
+            tracing::debug!(address = %from.ip(), "a caller has left without a greeting");
         }
         Err(error) => tracing::warn!(address = %from.ip(), "a connection is refused: {error}"),
     }
