@@ -14,6 +14,7 @@ Examples:
   dunix expose 8080                    connections to this machine's port 8080 reach the fabric's
   dunix expose 80:8080 443:8443        port 80 leads to 8080, and 443 to 8443
   dunix expose 53:5353/udp 53:5353     a name server takes both
+  dunix expose {60000..60010}/udp      a range, which the shell writes out
   dunix expose --address 127.0.0.1 5432    for programs of this machine alone")]
 pub struct ExposeArgs {
     /// A port of this machine and, if it is another, that of the fabric
