@@ -458,9 +458,7 @@ impl Node {
                 self.homes.watch(object, from, events);
             }
             ProcessesMessage::RemoteReady(readiness) => self.mirrors.set(from, readiness),
-            ProcessesMessage::RemoteUnshared { object, with } => {
-                self.homes.release(object, with, 1);
-            }
+            ProcessesMessage::RemoteUnshared { object, with } => self.homes.unshare(object, with),
             ProcessesMessage::NameGone(name) => self.names.gone(from, &name),
             ProcessesMessage::RelayLeft { object, halts, is_over } => {
                 self.carrier_left((object, halts), from, is_over);

@@ -3,7 +3,7 @@
 //! Who holds an object is counted by arrivals: each image that names it adds one to its target, and
 //! a node whose last holder has gone takes away as many as have arrived there. Words of two nodes
 //! may come in any order: a count below zero is one whose arrival has not been told yet. An object
-//! is let go when every count is zero.
+//! is let go when every count is zero; all [watches](super::watch) end with it, also of nodes that have asked and never got it.
 
 use super::deferred_close::{Aside, drop_together};
 use super::in_transit::own_has_passengers;
@@ -214,10 +214,9 @@ impl Homes {
         let forward = Object::new(nothing, Purpose::Forward, Vec::new());
         let mut kept = lock(&self.kept);
         kept.note_replaced(serial, next);
-        let Some(held) = kept.remove(serial) else { return };
-        self.watches.forget_object(serial);
-        self.note_unused([&held]);
-        kept.objects.insert(serial, Held { object: forward.into(), ..held });
+        let Some(by) = kept.objects.get(&serial).map(|held| held.by.clone()) else { return };
+        self.take_unused(&mut kept, serial);
+        kept.objects.insert(serial, Held { object: forward.into(), by });
     }
 
     /// A relayed socket has got another home.
@@ -281,7 +280,14 @@ impl Homes {
 
     /// A process with the object is on its way to a node.
     pub(crate) fn share(&self, serial: u64, with: NodeId) {
-        self.release(serial, with, -1);
+        let unused = self.add(&mut lock(&self.kept), serial, with, 1);
+        drop(unused);
+    }
+
+    /// It has stayed. That node's watch stays, too: it may be for another process, of which word has yet to come.
+    pub(crate) fn unshare(&self, serial: u64, with: NodeId) {
+        let unused = self.add(&mut lock(&self.kept), serial, with, -1);
+        drop(unused);
     }
 
     /// A node to which `times` processes came with the object holds it no longer.
@@ -324,10 +330,7 @@ impl Homes {
         // In one step: of an object that somebody got in between, that word would take the count away a second time.
         let mut kept = lock(&self.kept);
         kept.is_all_at(serial, holder, times).then_some(())?;
-        self.watches.forget(serial, holder);
-        let unused = kept.remove(serial);
-        self.note_unused(&unused);
-        unused.map(|held| held.object)
+        self.take_unused(&mut kept, serial)
     }
 
     /// Whether an object is kept for a single node, and is not on its way there: it has arrived so many times.
@@ -335,20 +338,22 @@ impl Homes {
         lock(&self.kept).is_all_at(serial, holder, times)
     }
 
-    /// The object, if nobody holds it then.
+    /// A node has it no more, and hears of it no more unless it is on its way there again. The object, if nobody holds it then.
     fn count_out(&self, serial: u64, holder: NodeId, times: i64) -> Option<Arc<Object>> {
         let mut kept = lock(&self.kept);
-        if kept.dead.contains(&holder) {
-            return None;
-        }
-        let held = kept.objects.get_mut(&serial)?;
-        held.add(holder, -times);
-        if !held.by.contains_key(&holder) {
+        let unused = self.add(&mut kept, serial, holder, -times);
+        let left = kept.objects.get(&serial).and_then(|held| held.by.get(&holder));
+        if left.is_none_or(|left| *left < 0) {
             self.watches.forget(serial, holder);
         }
-        let unused = if held.by.is_empty() { kept.remove(serial) } else { None };
-        self.note_unused(&unused);
-        unused.map(|held| held.object)
+        unused
+    }
+
+    /// Adds to the count of a node. The object, if nobody holds it then; it is not to be dropped under the lock.
+    fn add(&self, kept: &mut Kept, serial: u64, node: NodeId, more: i64) -> Option<Arc<Object>> {
+        let held = kept.objects.get_mut(&serial).filter(|_| !kept.dead.contains(&node))?;
+        held.add(node, more);
+        if held.by.is_empty() { self.take_unused(kept, serial) } else { None }
     }
 
     /// A node died.
@@ -356,27 +361,29 @@ impl Homes {
         self.watches.forget_node(holder);
         let mut kept = lock(&self.kept);
         kept.dead.insert(holder);
-        let mut unused: Vec<Held> = Vec::new();
+        let mut unused = Vec::new();
         for serial in kept.objects.keys().copied().collect::<Vec<_>>() {
             let Some(held) = kept.objects.get_mut(&serial) else { continue };
             // Nobody is left to tell of arrivals from there.
             held.by.retain(|node, count| *node != holder && *count > 0);
             if held.by.is_empty() {
-                unused.extend(kept.remove(serial));
+                unused.extend(self.take_unused(&mut kept, serial));
             }
         }
         for (_, call) in kept.calls.range((holder, 0)..=(holder, u64::MAX)) {
             call.notify_one();
         }
-        self.note_unused(&unused);
         drop(kept);
         drop(unused);
     }
 
-    /// Notes, before anybody misses them, that objects are not here any more.
-    fn note_unused<'a>(&self, unused: impl IntoIterator<Item = &'a Held>) {
-        let files = unused.into_iter().filter_map(|held| held.object.file);
-        files.for_each(|file| self.past.note(file));
+    /// Keeps an object no longer, and notes that before anybody misses it.
+    fn take_unused(&self, kept: &mut Kept, serial: u64) -> Option<Arc<Object>> {
+        let Held { object, .. } = kept.remove(serial)?;
+        // A watch would keep it open.
+        self.watches.forget_object(serial);
+        object.file.into_iter().for_each(|file| self.past.note(file));
+        Some(object)
     }
 
     /// Whether the object of a descriptor is kept for someone's calls.
@@ -712,13 +719,55 @@ mod tests {
         });
     }
 
+    /// The home, and the number of a pipe's write end that node 2 holds; the read end.
+    fn held_pipe() -> (Homes, u64, OwnedFd) {
+        let (homes, (read, write)) = (Homes::new().unwrap(), rustix::pipe::pipe().unwrap());
+        let object = Object::new(write, Purpose::Calls(RemoteKind::Pipe), Vec::new());
+        let serial = homes.keep(object, NodeId(2)).unwrap();
+        (homes, serial, read)
+    }
+
+    /// A node asks for word of a process's objects before it knows whether it takes the process.
+    #[tokio::test]
+    async fn a_node_that_has_refused_a_process_keeps_nothing_open() {
+        let [two, three] = [NodeId(2), NodeId(3)];
+        for asks_at in 0..4 {
+            let (homes, serial, _read) = held_pipe();
+            let object = Arc::downgrade(&homes.get(serial).unwrap());
+            let mut words: Vec<Box<dyn Fn()>> = vec![
+                Box::new(|| homes.share(serial, three)),
+                Box::new(|| homes.unshare(serial, three)),
+                Box::new(|| homes.release(serial, two, 1)),
+            ];
+            words.insert(asks_at, Box::new(|| homes.watch(serial, three, 0)));
+            words.iter().for_each(|word| word());
+            assert_eq!(object.strong_count(), 0, "its word was number {asks_at}");
+        }
+    }
+
+    #[tokio::test]
+    async fn late_words_of_others_end_no_watch() {
+        let ((homes, serial, _read), three) = (held_pipe(), NodeId(3));
+        let is_told = || !homes.watches.changes_for(three, serial, None).is_empty();
+        // A process has come and ended, a second one has come; their senders are slow.
+        homes.watch(serial, three, 0);
+        homes.release(serial, three, 1);
+        assert!(!is_told());
+        homes.watch(serial, three, 0);
+        // Those of the first, and of one that has stayed.
+        homes.share(serial, three);
+        homes.share(serial, three);
+        homes.unshare(serial, three);
+        assert!(is_told());
+    }
+
     #[tokio::test]
     async fn late_words_about_a_dead_node_keep_nothing_open() {
         let (homes, [two, three]) = (Homes::new().unwrap(), [NodeId(2), NodeId(3)]);
         let (_read, write) = rustix::pipe::pipe().unwrap();
         let object = Object::new(write, Purpose::Calls(RemoteKind::Pipe), Vec::new());
         let serial = homes.keep(object, two).unwrap();
-        homes.count_out(serial, three, -1);
+        homes.share(serial, three);
         homes.release_all(three);
         assert!(homes.count_out(serial, three, 1).is_none());
         assert!(homes.count_out(serial, two, 1).is_some());

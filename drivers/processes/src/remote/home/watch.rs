@@ -328,7 +328,8 @@ impl Homes {
     pub(crate) fn watch(&self, serial: u64, node: NodeId, told: u16) {
         if let Some(object) = self.get(serial) {
             self.watches.watch(serial, object, node, told);
-            if self.is_replaced(serial) {
+            // It may have gone meanwhile, and its other watches with it.
+            if self.is_replaced(serial) || self.get(serial).is_none() {
                 self.watches.forget_object(serial);
             }
         }
