@@ -139,6 +139,14 @@ fn a_daemon_lives_from_its_node_s_quota_and_goes_first() {
     assert_eq!(lab.end(), 0);
 }
 
+/// Has the kernel give the next processes of a keeper's node the free numbers from this one on (pid_namespaces(7)).
+fn try_rewind(keeper: u32, next: u64) -> bool {
+    let (keeper, rewind) =
+        (keeper.to_string(), format!("echo {} >/proc/sys/kernel/ns_last_pid", next - 1));
+    let status = Command::new("nsenter").args(["-t", &keeper, "-p", "sh", "-c", &rewind]).status();
+    status.is_ok_and(|status| status.success())
+}
+
 #[test]
 fn a_child_gets_the_host_s_number_of_one_whose_output_is_still_on_its_way() {
     let program = "exec 4<&0 5>&1; sh -c 'echo up >&5; read go <&4; printf %0100000d 0' | sleep 99";
@@ -146,7 +154,7 @@ fn a_child_gets_the_host_s_number_of_one_whose_output_is_still_on_its_way() {
     let [(pid, node), (_, number)] =
         ["node", "host_pid"].map(|it| listed(&lab.name, "echo up", it).pop_first().unwrap());
     let writer = lab.with_argument(program.split('\'').nth(1).unwrap());
-    let keeper = lab.keeper_of(writer).to_string();
+    let keeper = lab.keeper_of(writer);
     writeln!(lab.input).unwrap();
     wait_until(GONE_WITHIN, || !Path::new(&format!("/proc/{writer}")).exists());
     let mut parent = Command::new(env!("CARGO_BIN_EXE_dunix"))
@@ -164,13 +172,12 @@ fn a_child_gets_the_host_s_number_of_one_whose_output_is_still_on_its_way() {
     let attached =
         lab.ask(&["run", "--node", &format!("n{node}"), "--", "python3", "-Sc", &attach]);
     let all = lab.ask(&["ps", "--json"]);
-    let rewind = format!("echo {} >/proc/sys/kernel/ns_last_pid", number - 1);
-    let rewound = Command::new("nsenter").args(["-t", &keeper, "-p", "sh", "-c", &rewind]).status();
+    let is_rewound = try_rewind(keeper, number);
     drop(parent.stdin.take());
     wait_until(GONE_WITHIN, || parent.try_wait().unwrap().is_some());
     send(lab.owner.id(), Signal::TERM);
     lab.end();
-    assert_eq!((parent.wait().unwrap().code(), rewound.unwrap().success()), (Some(7), true));
+    assert_eq!((parent.wait().unwrap().code(), is_rewound), (Some(7), true));
     assert_eq!((attached.as_str(), all.contains("starting")), ("-1 3\n", false));
 }
 
@@ -187,18 +194,7 @@ fn a_tracer_is_told_of_children_whose_host_numbers_were_others() {
     let run = |script: &str| lab.ask(&["run", "--local", "--cwd", "/", "--", "sh", "-c", script]);
     let first = run(&program);
     run("for i in $(seq 2000); do (:); done");
-    for keeper in lab.keepers() {
-        let mut rewind = Command::new("nsenter");
-        rewind.args([
-            "--pid",
-            "--target",
-            &keeper.to_string(),
-            "sysctl",
-            "-q",
-            "kernel.ns_last_pid=1",
-        ]);
-        assert!(rewind.status().unwrap().success());
-    }
+    assert!(lab.keepers().into_iter().all(|keeper| try_rewind(keeper, 2)));
     // Mostly a child has run before its tracer asks.
     for _ in 0..40 {
         assert_eq!(run(&program), first);
