@@ -150,23 +150,24 @@ impl Lab {
         run_or_examine(&mut self.command(arguments), COMMAND_LIMIT, || self.standstill())
     }
 
-    /// For the message of a hang: what the youngest processes wait for, and the nodes' complaints.
+    /// For the message of a hang: the host's threads that the kernel holds, what the youngest processes wait for, and the nodes' complaints.
     fn standstill(&self) -> String {
-        let ask = |arguments: &[&str]| {
-            let answer = run_within(&mut self.command(arguments), ANSWER_LIMIT);
-            answer.map_or_else(|error| error, |answer| answer.stdout + &answer.stderr)
+        let ask = |command: &mut Command| match run_within(command, ANSWER_LIMIT) {
+            Ok(Outcome { stdout, stderr, .. }) => (stdout, stderr),
+            Err(error) => (String::new(), error),
         };
-        let listed = ask(&["ps", "--json"]);
-        let Ok(mut processes) = serde_json::from_str::<Vec<Value>>(&listed) else {
-            return format!("\ndunix ps: {listed}\n{}", self.complaints());
-        };
+        let (threads, _) = ask(Command::new("ps").args(["-eLo", "state,pid,comm,wchan:40"]));
+        let held: Vec<_> = threads.lines().filter(|line| line.starts_with('D')).collect();
+        let (listed, trouble) = ask(&mut self.command(&["ps", "--json"]));
+        let mut processes: Vec<Value> = serde_json::from_str(&listed).unwrap_or_default();
         processes.sort_by_key(|process| Reverse(process["started_unix_ms"].as_u64()));
-        let explain = |process: &Value| ask(&["explain", &process["pid"].to_string()]);
+        let explain = |it: &Value| ask(&mut self.command(&["explain", &it["pid"].to_string()])).0;
         let explained: String = processes.iter().take(EXPLAINED_MAX).map(explain).collect();
         // A line with a command has all of its script.
         let cut = |line: &str| line.chars().take(LINE_CHARS_MAX).chain(['\n']).collect::<String>();
         let explained: String = explained.lines().map(cut).collect();
-        format!("\n{} processes are there\n{explained}{}", processes.len(), self.complaints())
+        let (count, complaints) = (processes.len(), self.complaints());
+        format!("; held {held:?}\n{count} processes are listed\n{trouble}{explained}{complaints}")
     }
 
     /// The path of a scenario's own folder, which it is to make.
