@@ -76,6 +76,7 @@ struct State {
     waiting: VecDeque<(Delivery, Span)>,
     bytes: usize,
     is_closed: bool,
+    /// There while nothing waits or is being handed over.
     reader: Option<Waker>,
     writer: Option<Waker>,
 }
@@ -93,9 +94,18 @@ impl Inbox {
         if state.is_closed {
             return false;
         }
-        state.bytes += delivery.bytes();
-        state.waiting.push_back((delivery, cause::current()));
-        wake(state, |state| &mut state.reader);
+        match delivery {
+            // All before it has been handed over, so no thread need be woken to pass it on.
+            Delivery::Answer(waiting, answer) if state.reader.is_some() => {
+                drop(state);
+                drop(waiting.send(answer));
+            }
+            delivery => {
+                state.bytes += delivery.bytes();
+                state.waiting.push_back((delivery, cause::current()));
+                wake(state, |state| &mut state.reader);
+            }
+        }
         true
     }
 
@@ -176,7 +186,7 @@ pub(crate) async fn run(core: Arc<Core>, from: NodeId, inbox: Arc<Inbox>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::task::Waker;
+    use std::{pin::pin, task::Waker};
 
     fn message(bytes: usize) -> Delivery {
         Delivery::Message(Topic::Load, vec![0; bytes].into())
@@ -191,6 +201,24 @@ mod tests {
         let lengths = [inbox.next().await, inbox.next().await].map(|d| d.map(|d| d.0.bytes()));
         assert_eq!(lengths, [Some(1 + ENTRY_BYTES), Some(2 + ENTRY_BYTES)]);
         assert!(inbox.next().await.is_none());
+    }
+
+    #[test]
+    fn an_answer_waits_only_for_what_came_before_it() {
+        let inbox = Inbox::default();
+        let is_answered_at_once = || {
+            let (waiting, mut caller) = oneshot::channel();
+            assert!(inbox.push(Delivery::Answer(waiting, Ok(Bytes::new()))));
+            caller.try_recv().is_ok()
+        };
+        let takes = || pin!(inbox.next()).poll(&mut Context::from_waker(Waker::noop())).is_ready();
+        assert!(!takes() && is_answered_at_once());
+        inbox.push(message(1));
+        assert!(!is_answered_at_once());
+        assert!(takes() && takes());
+        // The last one may still be in its handler's hands.
+        assert!(!is_answered_at_once());
+        assert!(takes() && !takes() && is_answered_at_once());
     }
 
     #[tokio::test]
