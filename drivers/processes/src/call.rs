@@ -102,6 +102,11 @@ impl DoorbellCall {
         span.entered()
     }
 
+    /// Enters that span, for more work on the call.
+    pub(crate) fn enter_again(&self) -> Option<EnteredSpan> {
+        self.span.as_deref().cloned().map(Span::entered)
+    }
+
     /// Who rings; [`Errno::SRCH`] before the table knows him.
     pub fn caller(&self) -> Result<Caller> {
         self.caller.ok_or(Errno::SRCH)

@@ -23,8 +23,8 @@ use crate::oom::OomKills;
 use crate::ops::{Errand, FilePrivileges, ForkClaims, Pidfds, PrivilegedShim};
 use crate::procfs::ProcFacts;
 use crate::remote::{
-    Bearings, Binding, Claims, Correspondents, Dismissal, Homes, InFlight, IpcUse, MapJob, Mirrors,
-    Names, Numbering, Passing, RemoteTable, Senders,
+    Bearings, Binding, Claims, Correspondents, Dismissal, HeldCalls, Homes, InFlight, IpcUse,
+    MapJob, Mirrors, Names, Numbering, Passing, RemoteTable, Senders,
 };
 use crate::shared::{Replica, SharedMemory};
 use crate::slots::{SlotArena, SlotIndex, SlotPool};
@@ -111,7 +111,7 @@ pub(crate) struct Node {
     pub(crate) events: broadcast::Sender<ProcessEvent>,
     pub(crate) counts: Counts,
     /// Tells the doorbell's thread that [`Node::arrivals`] or a deadline has changed.
-    pub(crate) bell: OwnedFd,
+    pub(crate) bell: Arc<OwnedFd>,
     /// Guests that trace guests.
     pub(crate) tracing: Tracing,
     /// A process that moved here, or was just made, may move on.
@@ -156,8 +156,7 @@ pub(crate) struct Node {
     pub(crate) proc_facts: OnceLock<ProcFacts>,
     /// Boot sockets that the doorbell's thread has not seen yet.
     pub(crate) arrivals: Mutex<Vec<(u64, OwnedFd)>>,
-    /// Held by the one thread of the runtime that fills the buffers of a call, which may take for ever. Nobody waits for it.
-    pub(crate) filling: Mutex<()>,
+    pub(crate) held_calls: HeldCalls,
     started: Instant,
     state: Mutex<State>,
     effects: Mutex<VecDeque<Due>>,
@@ -423,7 +422,7 @@ impl Node {
             runtime: Tasks(runtime),
             events: broadcast::Sender::new(EVENTS_KEPT),
             counts: Counts::default(),
-            bell,
+            bell: Arc::new(bell),
             tracing: Tracing::default(),
             arrived: Notify::new(),
             numbers: Notify::new(),
@@ -447,7 +446,7 @@ impl Node {
             kernel_name: OnceLock::new(),
             proc_facts: OnceLock::new(),
             arrivals: Mutex::default(),
-            filling: Mutex::default(),
+            held_calls: HeldCalls::default(),
             started: Instant::now(),
             state: Mutex::new(State::new(table, Moves::new(config.node))),
             effects: Mutex::default(),

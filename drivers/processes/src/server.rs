@@ -13,13 +13,14 @@
 
 use crate::call::DoorbellCall;
 use crate::node::{Node, exit_status, lock};
+use crate::remote::Held;
 use dunix_guest_abi::doorbell::{NR, OP_COMPLAIN, OP_FORK_CHILD, OP_FROM_HOST, OP_START};
 use dunix_keeper::protocol::{
     ChildChange, MESSAGE_BYTES_MAX, RESOLVED, Report, Resolved, SET_UP_FAILED, SetUpFailure,
 };
 use dunix_linux::seccomp::Listener;
 use dunix_linux::{Errno, scm};
-use dunix_wire::processes::Rusage;
+use dunix_wire::processes::{CallOutcome, Rusage};
 use rustix::event::{PollFd, PollFlags, epoll, poll};
 use rustix::time::Timespec;
 use std::collections::{BTreeMap, VecDeque};
@@ -65,6 +66,14 @@ pub(crate) struct Server {
     keeper_is_gone: bool,
 }
 
+/// What the doorbell's thread does next for a caller.
+#[expect(clippy::large_enum_variant, reason = "there is one at a time")]
+pub(crate) enum Work {
+    New(DoorbellCall),
+    /// His call on a descriptor has come to this.
+    Answered(Held, CallOutcome),
+}
+
 enum Source {
     Listener(Arc<Listener>),
     /// The boot socket of a launch.
@@ -103,12 +112,17 @@ impl Server {
         })
     }
 
-    /// Hears one event, or sleeps, or gives a call to handle. Breaks when the node shuts down and the keeper's socket is closed.
-    pub(crate) fn step(&mut self) -> ControlFlow<(), Option<DoorbellCall>> {
+    /// Hears one event, or sleeps, or gives work to do. Breaks when the node shuts down and the keeper's socket is closed.
+    pub(crate) fn step(&mut self) -> ControlFlow<(), Option<Work>> {
         if self.known.is_empty() {
             if self.keeper_is_gone && self.events.is_empty() {
                 self.node.handle_keeper_gone();
                 return ControlFlow::Break(());
+            }
+            if self.events.is_empty()
+                && let Some((held, outcome)) = self.node.tend_held()
+            {
+                return ControlFlow::Continue(Some(Work::Answered(held, outcome)));
             }
             match self.serve_once() {
                 Ok(()) | Err(Errno::INTR) => {}
@@ -118,7 +132,7 @@ impl Server {
                 }
             }
         }
-        ControlFlow::Continue(self.known.pop_front())
+        ControlFlow::Continue(self.known.pop_front().map(Work::New))
     }
 
     fn serve_once(&mut self) -> Result<(), Errno> {
@@ -442,8 +456,8 @@ impl Server {
             state.next_look = state.next_deadline().map_or(now + IDLE, |at| at.min(now + IDLE));
             state.next_look.saturating_sub(now)
         });
-        let others =
-            self.unbound.iter().map(|(at, _)| *at).chain(self.children_due).chain(self.parent_due);
+        let dues = [self.children_due, self.parent_due, self.node.held_calls.next_deadline()];
+        let others = self.unbound.iter().map(|(at, _)| *at).chain(dues.into_iter().flatten());
         let waits = others.map(|at| at.saturating_duration_since(Instant::now()));
         let wait = waits.fold(table, Duration::min);
         Timespec {

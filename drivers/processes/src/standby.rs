@@ -10,7 +10,7 @@
 
 use crate::call::Ring;
 use crate::node::{Node, lock};
-use crate::server::Server;
+use crate::server::{Server, Work};
 use dunix_linux::guest_memory::{Tenant, Watcher, with_watcher};
 use dunix_linux::{Errno, Result};
 use std::ops::ControlFlow;
@@ -69,11 +69,17 @@ fn serve(crew: Arc<Crew>, mut duty: Box<Duty>) {
             let _ = returned.send(duty);
             return;
         }
-        let ControlFlow::Continue(call) = duty.server.step() else { return };
-        let Some(call) = call else { continue };
-        let binds = crate::ops::may_bind(call.op());
+        let ControlFlow::Continue(work) = duty.server.step() else { return };
+        let Some(work) = work else { continue };
+        let (ring, binds) = match &work {
+            Work::New(call) => (call.ring(), crate::ops::may_bind(call.op())),
+            Work::Answered(held, _) => (held.ring.ring(), false),
+        };
         lock(&desk).duty = Some(duty);
-        with_watcher(Watch { ring: call.ring(), desk: desk.clone() }, || node.handle_call(call));
+        with_watcher(Watch { ring, desk: desk.clone() }, || match work {
+            Work::New(call) => node.handle_call(call),
+            Work::Answered(held, outcome) => node.answer_held(held, outcome),
+        });
         let Some(kept) = lock(&desk).duty.take() else { return };
         duty = kept;
         if binds {

@@ -18,6 +18,7 @@ use std::sync::atomic::{AtomicBool, AtomicIsize, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tokio::sync::Notify;
+use tokio::task::JoinHandle;
 
 /// How long an image waits; then it ends.
 const ADMITTED_WITHIN: Duration = Duration::from_secs(30);
@@ -116,13 +117,17 @@ impl Node {
     }
 
     /// Starts work for a process that outlasts its ring.
-    pub(crate) fn spawn_errand(&self, pid: Pid, work: impl Future<Output = ()> + Send + 'static) {
+    pub(crate) fn spawn_errand<T: Send + 'static>(
+        &self,
+        pid: Pid,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> JoinHandle<T> {
         // Boxed, or the task would have room for it twice.
         let (errand, work) = (self.look(|state| state.errand(pid)), Box::pin(work));
         self.runtime.spawn(async move {
-            work.await;
-            drop(errand);
-        });
+            let _errand = errand;
+            work.await
+        })
     }
 
     pub(crate) fn handle_admit(self: &Arc<Node>, call: DoorbellCall) {

@@ -36,6 +36,7 @@ pub(crate) use exec::remains::{CameBy, Remainder, Remains};
 pub(crate) use exec::renamed::learn_names;
 pub(crate) use holder::calls::InFlight;
 pub(crate) use holder::closing::Closing;
+pub(crate) use holder::held::{Held, HeldCalls};
 pub(crate) use holder::mirror::{Mirror, Mirrors};
 pub(crate) use holder::passing::{Passed, Passing};
 pub(crate) use home::credentials::Senders;

@@ -5,11 +5,12 @@
 //!                `--late--> in flight (a ticket) --answer from the home--> done -> taken by the next OP_REMOTE
 //!                               `--OP_REMOTE_CANCEL--> cancelled at the home, its answer follows
 //! ```
-//! Who calls on a descriptor waits in his ring for a moment, as most homes answer at once. Whoever rings with a ticket in flight gets
+//! Who calls on a descriptor [waits in his ring](super::held) for a moment, as most homes answer at once. Whoever rings with a ticket in flight gets
 //! `EAGAIN` and waits on his slot, where signals and moves find him. A call whose outcome
 //! is given has its ticket set to 0, so that an `EAGAIN` of the object itself is told apart.
 
 use super::arguments::{self, FCNTL, OPENAT};
+use super::held::{Coming, Held};
 use super::request::{Turn, act_on_name};
 use crate::call::{Caller, DoorbellCall};
 use crate::node::{Node, State};
@@ -35,11 +36,10 @@ use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
+use tokio::task::JoinHandle;
 
 /// Most calls of one node in flight; at the limit a new one answers `ENOMEM`.
 const IN_FLIGHT_MAX: usize = 65536;
-/// How long a caller waits in his ring. No signal or move reaches him there.
-const HELD_FOR: Duration = Duration::from_millis(1);
 /// A call on a terminal may wait for its user for ever.
 pub(crate) const FOREVER: Duration = Duration::from_secs(365 * 86400);
 
@@ -73,21 +73,6 @@ struct Beginning {
     context: Option<Box<CallContext>>,
     host_pid: u32,
     sent: Vec<i32>,
-}
-
-/// A ring whose call is under way.
-struct Held {
-    ring: DoorbellCall,
-    asked: RemoteCall,
-    ticket: u64,
-}
-
-impl Held {
-    /// Has the caller wait where signals and moves find him.
-    fn let_go(self) {
-        let noted = self.ring.memory().write(self.ring.arg(1), &self.ticket.to_ne_bytes());
-        self.ring.conclude(noted.and(Err(Errno::AGAIN)));
-    }
 }
 
 impl Node {
@@ -169,28 +154,25 @@ impl Node {
         };
         let request =
             RemoteCallRequest { ticket, object: fd.object.serial, pid, tid, job, call, context };
-        let (node, held) = (self.clone(), Held { ring, asked, ticket });
-        if !sent.is_empty() {
-            let cancelled = self.homes.begin_call(self.id, ticket);
-            self.spawn_errand(pid, async move {
-                let outcome = node.send_descriptors(home, request, (host_pid, sent), &cancelled);
-                node.follow_call((pid, home), held, outcome).await;
+        let coming: Coming = if !sent.is_empty() {
+            let (node, cancelled) = (self.clone(), self.homes.begin_call(self.id, ticket));
+            outcome_of_task(self.spawn_errand(pid, async move {
+                let sent = (host_pid, sent);
+                let outcome = node.send_descriptors(home, request, sent, &cancelled).await;
                 node.homes.end_call(node.id, ticket);
-            });
-            return;
-        }
-        if home == self.id {
+                outcome
+            }))
+        } else if home == self.id {
             // Not by the mesh: the word that gives it up would overtake it.
-            let cancelled = self.homes.begin_call(home, ticket);
-            self.runtime.spawn(async move {
-                let outcome = Box::pin(node.execute(home, request, cancelled));
-                node.follow_call((pid, home), held, outcome).await;
-            });
-            return;
-        }
-        // The calls of one process go out in the order in which it makes them.
-        let outcome = self.send_home(home, request, FOREVER);
-        self.runtime.spawn(async move { node.follow_call((pid, home), held, outcome).await });
+            let (node, cancelled) = (self.clone(), self.homes.begin_call(home, ticket));
+            outcome_of_task(
+                self.runtime.spawn(async move { node.execute(home, request, cancelled).await }),
+            )
+        } else {
+            // The calls of one process go out in the order in which it makes them.
+            Box::pin(self.send_home(home, request, FOREVER))
+        };
+        self.hold(Held { ring, asked, pid, home, ticket }, coming);
     }
 
     /// Sends a call to its home; it is under way when this returns. `EIO` if that does not answer.
@@ -213,38 +195,15 @@ impl Node {
         }
     }
 
-    /// Answers the ring with what a call comes to, or lets the caller wait on his slot if that takes longer.
-    async fn follow_call(
-        self: &Arc<Node>,
-        (pid, home): (Pid, NodeId),
-        held: Held,
-        outcome: impl Future<Output = CallOutcome>,
-    ) {
-        let (ticket, mut outcome) = (held.ticket, std::pin::pin!(outcome));
-        let outcome = match tokio::time::timeout(HELD_FOR, &mut outcome).await {
-            Ok(outcome) if !brings_descriptors(&outcome) => outcome,
-            // Files that come may have to be opened, which takes its time.
-            slow => {
-                held.let_go();
-                let outcome = if let Ok(outcome) = slow { outcome } else { outcome.await };
-                return self.conclude_call(pid, home, ticket, outcome).await;
-            }
-        };
-        let (outcome, passed) = self.hear_out(pid, home, outcome).await;
-        let fills = !outcome.data.is_empty() || outcome.extra != CallExtra::None;
-        let filling = fills.then(|| self.filling.try_lock());
-        if matches!(filling, Some(Err(_))) {
-            // He fetches it from the doorbell's thread, by which another stands.
-            held.let_go();
-            return self.settle_call(pid, home, ticket, outcome, passed);
-        }
+    /// Answers a ring with what its call has come to in time.
+    pub(crate) fn answer_held(self: &Arc<Node>, held: Held, outcome: CallOutcome) {
+        let Held { ring, asked, pid, home, ticket } = held;
+        let (_span, outcome) = (ring.enter_again(), self.mirrors.hear(home, outcome));
         if self.with(|state, _| state.in_flight.remove(&(pid, ticket))).is_none() {
             // Its caller has ended meanwhile.
-            return self.settle_call(pid, home, ticket, outcome, passed);
+            return self.settle_call(pid, home, ticket, outcome, Vec::new());
         }
-        let Held { ring, asked, .. } = held;
-        let result = self.give(&ring, &asked, home, outcome, passed);
-        drop(filling);
+        let result = self.give(&ring, &asked, home, outcome, Vec::new());
         ring.conclude(result);
     }
 
@@ -338,7 +297,7 @@ impl Node {
         outcome
     }
 
-    /// Keeps what a call came to until its caller asks.
+    /// Keeps what a call came to until its caller asks. What the home says besides is heard: what has become ready, and descriptors.
     pub(crate) async fn conclude_call(
         self: &Arc<Node>,
         pid: Pid,
@@ -346,17 +305,6 @@ impl Node {
         ticket: u64,
         outcome: CallOutcome,
     ) {
-        let (outcome, passed) = self.hear_out(pid, home, outcome).await;
-        self.settle_call(pid, home, ticket, outcome, passed);
-    }
-
-    /// What a home says besides a call's outcome: what has become ready, and descriptors.
-    async fn hear_out(
-        self: &Arc<Node>,
-        pid: Pid,
-        home: NodeId,
-        outcome: CallOutcome,
-    ) -> (CallOutcome, Vec<Passed>) {
         let mut outcome = self.mirrors.hear(home, outcome);
         let mut passed = Vec::new();
         if let CallExtra::Message { descriptors, flags, .. } = &mut outcome.extra
@@ -370,7 +318,7 @@ impl Node {
                 }
             }
         }
-        (outcome, passed)
+        self.settle_call(pid, home, ticket, outcome, passed);
     }
 
     /// The same with what came with the outcome.
@@ -720,8 +668,8 @@ impl Node {
     }
 }
 
-fn brings_descriptors(outcome: &CallOutcome) -> bool {
-    matches!(&outcome.extra, CallExtra::Message { descriptors, .. } if !descriptors.is_empty())
+fn outcome_of_task(task: JoinHandle<CallOutcome>) -> Coming {
+    Box::pin(async { task.await.unwrap_or_else(|_| failed(Errno::IO)) })
 }
 
 pub(crate) fn outcome_of(answer: Option<&[u8]>) -> CallOutcome {
