@@ -1,7 +1,7 @@
 //! The command for throw-away fabrics.
 
 use clap::{Args, ValueEnum};
-use dunix_lab::Grant;
+use dunix_lab::{Grant, NODES_MAX};
 use std::{ffi::OsString, ops::RangeInclusive, time::Duration};
 
 /// Build a throw-away fabric on this machine and run a program in it
@@ -24,7 +24,7 @@ At its end a storm reports on standard error which moves were asked for, done, a
 reason. It does not change the exit status.")]
 pub struct LabArgs {
     /// Number of nodes
-    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=64))]
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=i64::from(NODES_MAX)))]
     pub nodes: u32,
     /// Name of the fabric [default: that of --fabric; else lab, or lab2, lab3, ... if taken]
     #[arg(long, value_name = "NAME")]
