@@ -30,7 +30,10 @@ pub use admissions::{Admissions, NotAdmitted};
 pub use keep_alive::{KeepAlive, Pulse};
 pub use lease::{Lease, Renewal, Standing};
 
-use alloc::{collections::BTreeMap, vec::Vec};
+use alloc::{
+    collections::{BTreeMap, BTreeSet},
+    vec::Vec,
+};
 use core::{net::Ipv6Addr, time::Duration};
 use dunix_ids::NodeId;
 
@@ -130,6 +133,8 @@ struct Entry {
 pub struct Membership {
     own: NodeId,
     peers: BTreeMap<NodeId, Entry>,
+    /// Those of them without a link. What is asked after every beacon looks at these alone.
+    missing: BTreeSet<NodeId>,
     /// Until when everyone is watched.
     alarmed_until: Duration,
 }
@@ -137,7 +142,12 @@ pub struct Membership {
 impl Membership {
     #[must_use]
     pub fn new(own: NodeId) -> Membership {
-        Membership { own, peers: BTreeMap::new(), alarmed_until: Duration::ZERO }
+        Membership {
+            own,
+            peers: BTreeMap::new(),
+            missing: BTreeSet::new(),
+            alarmed_until: Duration::ZERO,
+        }
     }
 
     /// Takes one input and says what is to be done.
@@ -168,8 +178,7 @@ impl Membership {
     /// Returns when the next [`Input::Tick`] is due, if nothing happens before.
     #[must_use]
     pub fn deadline(&self, now: Duration) -> Duration {
-        let soonest =
-            self.peers.iter().filter_map(|(node, entry)| self.next_dial(*node, entry, now));
+        let soonest = self.missing().filter_map(|(node, entry)| self.next_dial(node, entry, now));
         let can_dial = self.dials_under_way() < DIALS_MAX;
         let dial = soonest.map(|(claim, _)| claim).filter(|_| can_dial).min();
         let others = [now + CLAIM_AGE_MAX, next_turn(now)];
@@ -193,7 +202,7 @@ impl Membership {
     /// Returns whether there are peers, and all that were heard of are up.
     #[must_use]
     pub fn is_complete(&self) -> bool {
-        !self.peers.is_empty() && self.peers.values().all(|entry| entry.link.is_some())
+        !self.peers.is_empty() && self.missing.is_empty()
     }
 
     /// Returns whether a dial of a peer at this place has failed since its last link.
@@ -208,6 +217,10 @@ impl Membership {
         self.peers.iter().filter(|(_, entry)| entry.link.is_some()).map(|(node, _)| *node)
     }
 
+    fn missing(&self) -> impl Iterator<Item = (NodeId, &Entry)> {
+        self.missing.iter().map(|node| (*node, &self.peers[node]))
+    }
+
     /// Returns whether there may be somebody to dial now.
     fn handle_beacon(&mut self, now: Duration, node: NodeId, endpoint: Endpoint) -> bool {
         if node == self.own || !self.make_room(node) {
@@ -215,6 +228,9 @@ impl Membership {
         }
         let entry = self.peers.entry(node).or_default();
         let has_link = entry.link.is_some();
+        if !has_link {
+            self.missing.insert(node);
+        }
         let claims = &mut entry.claims;
         if let Some(claim) = claims.iter_mut().find(|claim| claim.endpoint == endpoint) {
             claim.heard = now;
@@ -235,9 +251,9 @@ impl Membership {
             return true;
         }
         let heard = |entry: &Entry| entry.claims.iter().map(|claim| claim.heard).max();
-        let idle = self.peers.iter().filter(|(_, entry)| entry.link.is_none() && !entry.dialling);
-        let oldest = idle.min_by_key(|(_, entry)| heard(entry)).map(|(node, _)| *node);
-        oldest.is_some_and(|oldest| self.peers.remove(&oldest).is_some())
+        let idle = self.missing().filter(|(_, entry)| !entry.dialling);
+        let oldest = idle.min_by_key(|(_, entry)| heard(entry)).map(|(node, _)| node);
+        oldest.is_some_and(|it| self.missing.remove(&it) && self.peers.remove(&it).is_some())
     }
 
     fn handle_dial_failed(&mut self, now: Duration, node: NodeId, endpoint: Endpoint) {
@@ -255,6 +271,7 @@ impl Membership {
             effects.push(Effect::Refuse { link });
             return;
         }
+        self.missing.remove(&node);
         let entry = self.peers.entry(node).or_default();
         entry.dialling = false;
         for claim in &mut entry.claims {
@@ -290,6 +307,7 @@ impl Membership {
         if entry.link != Some(link) {
             return;
         }
+        self.missing.insert(node);
         entry.link = None;
         entry.watched = Watched::Nothing;
         for claim in &mut entry.claims {
@@ -339,14 +357,15 @@ impl Membership {
         }
         self.peers
             .retain(|_, entry| entry.link.is_some() || entry.dialling || !entry.claims.is_empty());
+        self.missing.retain(|node| self.peers.contains_key(node));
     }
 
     fn dial(&mut self, now: Duration, effects: &mut Vec<Effect>) {
         let under_way = self.dials_under_way();
         let mut due = Vec::new();
-        for (node, entry) in &self.peers {
-            let next = self.next_dial(*node, entry, now).filter(|(at, _)| *at <= now);
-            due.extend(next.map(|(at, endpoint)| (at, *node, endpoint)));
+        for (node, entry) in self.missing() {
+            let next = self.next_dial(node, entry, now).filter(|(at, _)| *at <= now);
+            due.extend(next.map(|(at, endpoint)| (at, node, endpoint)));
         }
         // Who was heard last is dialled first: a claim that waits long is seldom true.
         due.sort_unstable_by(|a, b| b.cmp(a));
@@ -360,7 +379,7 @@ impl Membership {
     }
 
     fn dials_under_way(&self) -> usize {
-        self.peers.values().filter(|entry| entry.dialling).count()
+        self.missing().filter(|(_, entry)| entry.dialling).count()
     }
 
     /// When and where a peer is to be dialled next, if this node is the one who dials.
@@ -383,10 +402,13 @@ impl Membership {
         assert!(self.peers.len() <= PEERS_MAX, "too many peers");
         assert!(self.dials_under_way() <= DIALS_MAX, "too many dials");
         assert!(!self.peers.contains_key(&self.own), "this node is no peer of itself");
+        let unlinked = self.peers.iter().filter(|(_, entry)| entry.link.is_none());
+        assert!(unlinked.map(|(node, _)| node).eq(&self.missing), "who has no link is missing");
         for (node, entry) in &self.peers {
             let is_watched = entry.watched != Watched::Nothing;
             assert!(!is_watched || entry.link.is_some(), "what is watched is up");
             assert!(entry.claims.len() <= CLAIMS_MAX, "too many claims");
+            assert!(!entry.dialling || entry.link.is_none(), "who is up is not dialled");
             assert!(!entry.dialling || *node > self.own, "the higher number dials");
         }
     }
