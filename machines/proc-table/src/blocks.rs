@@ -126,7 +126,7 @@ impl ProcTable {
         if !self.peers.is_buried(founder) {
             return None;
         }
-        let lowest = self.peers.trusted().next().unwrap_or(self.config.node);
+        let lowest = self.peers.lowest_trusted().unwrap_or(self.config.node);
         Some(lowest.min(self.config.node))
     }
 

@@ -19,7 +19,7 @@
 //!
 //! Invariant: a fenced node stays fenced, and declares nobody dead to others but itself.
 
-use crate::{Effect, ProcTable, limits, peers::Peer};
+use crate::{Effect, ProcTable, limits};
 use alloc::vec::Vec;
 use core::time::Duration;
 use dunix_ids::NodeId;
@@ -53,7 +53,9 @@ impl ProcTable {
             self.needed = Needed::Founder(node);
         }
         // Who has come since then never knew the first one, but others may have yet to learn of its death.
-        self.peers.by_node.entry(self.config.founder).or_insert(Peer::Buried);
+        if !self.peers.is_known(self.config.founder) {
+            self.peers.buried.insert(self.config.founder);
+        }
     }
 
     pub(crate) fn fence_if_forsaken(&mut self) {
@@ -82,7 +84,7 @@ impl ProcTable {
     fn fence_in_minority(&mut self, but: Option<NodeId>) {
         let counts = |node: &NodeId| Some(*node) != but;
         let live = 1 + self.peers.live().filter(counts).count();
-        let lost = self.peers.trusted().filter(counts).count() + 1 - live;
+        let lost = self.peers.settling.keys().copied().filter(counts).count();
         let has_coordinator = self.coordinator().is_some_and(|node| self.is_live(node));
         if lost > live || (lost == live && !has_coordinator) {
             self.fence();

@@ -10,7 +10,7 @@
 //! whatever lives on elsewhere is known by then. What was meant for the dead node meanwhile waits,
 //! and then goes wherever it belongs. A dead node never comes back under its number: its member's next life has another one.
 
-use crate::{Effect, ProcTable, limits, peers::Peer};
+use crate::{Effect, ProcTable, limits, peers::Settling};
 use alloc::{collections::BTreeSet, vec::Vec};
 use core::time::Duration;
 use dunix_ids::{NodeId, Pid};
@@ -25,8 +25,7 @@ impl ProcTable {
     pub fn handle_node_up(&mut self, now: Duration, node: NodeId) {
         self.begin(now);
         if node != self.config.node {
-            let is_new = !self.peers.by_node.contains_key(&node);
-            self.peers.by_node.entry(node).or_insert(Peer::Live);
+            let is_new = !self.peers.is_dead(node) && self.peers.live.insert(node);
             if self.peers.is_dead(node) {
                 self.tell_it_is_dead(node);
             }
@@ -49,11 +48,9 @@ impl ProcTable {
             let peers = &mut self.peers;
             peers.buried_at.retain(|_, at| self.now < *at + limits::SETTLE_WAIT);
             let is_old = |dead: &NodeId| {
-                peers.is_buried(*dead)
-                    && !peers.buried_at.contains_key(dead)
-                    && !peers.untold.contains(&(*dead, node))
+                !peers.buried_at.contains_key(dead) && !peers.untold.contains(&(*dead, node))
             };
-            let old = peers.by_node.keys().rev().copied().filter(is_old);
+            let old = peers.buried.iter().rev().copied().filter(is_old);
             let unnamed: BTreeSet<NodeId> = old.skip(limits::OLD_DEATHS_MAX).collect();
             self.tell_of_dead(node, |dead| !unnamed.contains(&dead));
             self.peers.unnamed.insert(node, unnamed);
@@ -63,17 +60,14 @@ impl ProcTable {
     /// Whether a death is not acted upon yet.
     #[must_use]
     pub fn is_settling(&self) -> bool {
-        self.peers.by_node.values().any(|peer| matches!(peer, Peer::Settling { .. }))
+        !self.peers.settling.is_empty()
     }
 
     /// Names the dead to a peer that was not there when they died. What comes to it may still name them, as the place of a lost
     /// child; and whoever names one to it first, it waits for the word of all others.
     fn tell_of_dead(&mut self, newcomer: NodeId, is_named: impl Fn(NodeId) -> bool) {
         let blocks: Vec<u32> = self.blocks.leased().collect();
-        let known = self.peers.by_node.keys().copied();
-        let known = known.filter(|node| is_named(*node));
-        let dead: Vec<NodeId> = known.filter(|node| self.peers.is_dead(*node)).collect();
-        for dead in dead {
+        for dead in self.peers.dead().into_iter().filter(|node| is_named(*node)) {
             self.send(newcomer, ProcMessage::Settled { dead, blocks: blocks.clone() });
         }
     }
@@ -87,8 +81,7 @@ impl ProcTable {
     }
 
     fn mark_dead(&mut self, dead: NodeId) {
-        let is_new = !self.peers.by_node.contains_key(&dead);
-        let is_too_many = is_new && self.peers.by_node.len() >= limits::PEERS_MAX;
+        let is_too_many = !self.peers.is_known(dead) && self.peers.count() >= limits::PEERS_MAX;
         if dead == self.config.node || self.peers.is_dead(dead) || is_too_many {
             return;
         }
@@ -105,7 +98,7 @@ impl ProcTable {
             let blocks = blocks.clone();
             self.send(survivor, ProcMessage::Settled { dead, blocks });
         }
-        let others: Vec<NodeId> = self.peers.by_node.keys().copied().collect();
+        let others: Vec<NodeId> = self.peers.settling.keys().copied().collect();
         for other in others {
             self.peers.settle(other, dead);
         }
@@ -135,28 +128,26 @@ impl ProcTable {
             return self.mark_dead(dead); // It has been fenced.
         }
         self.learn_blocks(from, blocks);
-        match self.peers.by_node.get(&dead) {
-            None if self.is_hearsay(from, dead) => self.peers.settle_early(dead, from),
+        if self.peers.is_peer_live(dead) {
+            self.peers.settle_early(dead, from);
+            if self.prevails(from, dead) && !self.is_hearsay(from, dead) {
+                self.tell_it_is_dead(dead);
+            }
+        } else if self.peers.is_settling(dead) {
+            self.peers.settle(dead, from);
+        } else if self.peers.is_buried(dead) {
+            self.peers.untold.remove(&(dead, from));
+            self.tell_latecomer(from);
+            let unnamed = self.peers.unnamed.get_mut(&from);
+            if unnamed.is_some_and(|unnamed| unnamed.remove(&dead)) && !self.is_fenced {
+                self.tell_of_dead(from, |node| node == dead);
+            }
+        } else if self.is_hearsay(from, dead) {
+            self.peers.settle_early(dead, from);
+        } else {
             // It died before this node knew it.
-            None => {
-                self.mark_dead(dead);
-                self.peers.settle(dead, from);
-            }
-            Some(Peer::Live) => {
-                self.peers.settle_early(dead, from);
-                if self.prevails(from, dead) && !self.is_hearsay(from, dead) {
-                    self.tell_it_is_dead(dead);
-                }
-            }
-            Some(Peer::Settling { .. }) => self.peers.settle(dead, from),
-            Some(Peer::Buried) => {
-                self.peers.untold.remove(&(dead, from));
-                self.tell_latecomer(from);
-                let unnamed = self.peers.unnamed.get_mut(&from);
-                if unnamed.is_some_and(|unnamed| unnamed.remove(&dead)) && !self.is_fenced {
-                    self.tell_of_dead(from, |node| node == dead);
-                }
-            }
+            self.mark_dead(dead);
+            self.peers.settle(dead, from);
         }
         self.bury_settled();
         self.answer_early();
@@ -179,14 +170,15 @@ impl ProcTable {
         let moved = self.numbers_of_owner(dead);
         self.forget_groups_of(dead);
         let coordinator = self.coordinator();
-        let was = self.peers.by_node.insert(dead, Peer::Buried);
+        let was = self.peers.settling.remove(&dead);
+        self.peers.buried.insert(dead);
         self.peers.buried_at.insert(dead, self.now);
         self.peers.settled_early.retain(|(_, survivor), _| *survivor != dead);
         self.succeed_coordinator(dead, coordinator);
         self.lose_numbers_of(dead);
         self.lose_members_of(dead);
         // What waited is older than what follows.
-        if let Some(Peer::Settling { told, parked, .. }) = was {
+        if let Some(Settling { told, parked, .. }) = was {
             self.await_words_about(dead, &told);
             for (number, message) in parked {
                 self.send_again(number, message);
@@ -241,12 +233,13 @@ impl ProcTable {
 
     /// Keeps a message for a dead node until its death is settled.
     pub(crate) fn park_for_dead(&mut self, node: NodeId, number: Pid, message: ProcMessage) {
-        match self.peers.by_node.get_mut(&node) {
-            Some(Peer::Settling { parked, .. }) if parked.len() < limits::PARKED_MAX => {
+        let is_known = self.peers.is_known(node);
+        match self.peers.settling.get_mut(&node) {
+            Some(Settling { parked, .. }) if parked.len() < limits::PARKED_MAX => {
                 parked.push((number, message));
             }
             // A node that is known by its blocks only, and not up yet here: it lives.
-            None => self.effects.push_back(Effect::Send { to: node, message }),
+            _ if !is_known => self.effects.push_back(Effect::Send { to: node, message }),
             _ => self.undeliverable(message),
         }
     }

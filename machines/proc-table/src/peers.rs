@@ -1,4 +1,6 @@
 //! What this node knows of the others: who lives, whose death is being settled, who is dead.
+//!
+//! Invariant: a node is live, settling or buried, or none of these. What is asked at every step looks at no live ones: there may be thousands.
 
 use crate::limits;
 use alloc::{
@@ -9,23 +11,22 @@ use core::time::Duration;
 use dunix_ids::{NodeId, Pid};
 use dunix_wire::processes::ProcMessage;
 
+/// A death that is not acted upon yet.
 #[derive(Debug)]
-pub(crate) enum Peer {
-    Live,
-    Settling {
-        awaiting: BTreeSet<NodeId>,
-        until: Duration,
-        /// Who has told all that this node has to know as its successor.
-        told: BTreeSet<NodeId>,
-        /// What was meant for it: by process or by number.
-        parked: Vec<(Pid, ProcMessage)>,
-    },
-    Buried,
+pub(crate) struct Settling {
+    awaiting: BTreeSet<NodeId>,
+    until: Duration,
+    /// Who has told all that this node has to know as its successor.
+    pub(crate) told: BTreeSet<NodeId>,
+    /// What was meant for the dead node: by process or by number.
+    pub(crate) parked: Vec<(Pid, ProcMessage)>,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Peers {
-    pub(crate) by_node: BTreeMap<NodeId, Peer>,
+    pub(crate) live: BTreeSet<NodeId>,
+    pub(crate) settling: BTreeMap<NodeId, Settling>,
+    pub(crate) buried: BTreeSet<NodeId>,
     /// `(dead, survivor)` that settled before the death was known here, and whether it has told its successor all as well.
     pub(crate) settled_early: BTreeMap<(NodeId, NodeId), bool>,
     /// `(dead, survivor)` that have yet to tell this node what the dead one kept.
@@ -47,29 +48,34 @@ pub(crate) struct Peers {
 impl Peers {
     /// Questions that wait for others to tell what they know.
     pub(crate) fn waiting(&self) -> usize {
-        let parked = |peer: &Peer| match peer {
-            Peer::Settling { parked, .. } => parked.len(),
-            _ => 0,
-        };
-        self.asked_early.len() + self.by_node.values().map(parked).sum::<usize>()
+        let parked = self.settling.values().map(|death| death.parked.len());
+        self.asked_early.len() + parked.sum::<usize>()
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.live.len() + self.settling.len() + self.buried.len()
+    }
+
+    pub(crate) fn is_known(&self, node: NodeId) -> bool {
+        self.is_peer_live(node) || self.is_dead(node)
     }
 
     pub(crate) fn is_peer_live(&self, node: NodeId) -> bool {
-        matches!(self.by_node.get(&node), Some(Peer::Live))
+        self.live.contains(&node)
     }
 
     /// Whether messages from the node count: not of a dead node. One that is not announced yet
     /// may speak first.
     pub(crate) fn is_heard(&self, node: NodeId) -> bool {
-        matches!(self.by_node.get(&node), Some(Peer::Live) | None)
+        !self.is_dead(node)
     }
 
     pub(crate) fn is_settling(&self, node: NodeId) -> bool {
-        matches!(self.by_node.get(&node), Some(Peer::Settling { .. }))
+        self.settling.contains_key(&node)
     }
 
     pub(crate) fn is_buried(&self, node: NodeId) -> bool {
-        matches!(self.by_node.get(&node), Some(Peer::Buried))
+        self.buried.contains(&node)
     }
 
     pub(crate) fn is_dead(&self, node: NodeId) -> bool {
@@ -78,24 +84,24 @@ impl Peers {
 
     /// Known, and not buried: duties that it had are still its.
     pub(crate) fn is_trusted(&self, node: NodeId) -> bool {
-        matches!(self.by_node.get(&node), Some(Peer::Live | Peer::Settling { .. }))
+        self.is_peer_live(node) || self.is_settling(node)
     }
 
-    pub(crate) fn trusted(&self) -> impl Iterator<Item = NodeId> + '_ {
-        self.by_node.iter().filter(|(_, peer)| !matches!(peer, Peer::Buried)).map(|(n, _)| *n)
+    pub(crate) fn lowest_trusted(&self) -> Option<NodeId> {
+        self.live().take(1).chain(self.settling.keys().copied().take(1)).min()
     }
 
     pub(crate) fn live(&self) -> impl Iterator<Item = NodeId> + '_ {
-        self.by_node.iter().filter(|(_, peer)| matches!(peer, Peer::Live)).map(|(n, _)| *n)
+        self.live.iter().copied()
+    }
+
+    pub(crate) fn dead(&self) -> BTreeSet<NodeId> {
+        self.settling.keys().chain(&self.buried).copied().collect()
     }
 
     pub(crate) fn next_deadline(&self) -> Option<Duration> {
-        let settling = self.by_node.values().filter_map(|peer| match peer {
-            Peer::Settling { until, .. } => Some(*until),
-            _ => None,
-        });
         let rebuilt = Some(self.rebuilt_at()).filter(|_| !self.asked_early.is_empty());
-        settling.chain(rebuilt).min()
+        self.settling.values().map(|death| death.until).chain(rebuilt).min()
     }
 
     /// Until when what a dead leaser knew may still be told anew.
@@ -105,14 +111,8 @@ impl Peers {
     }
 
     pub(crate) fn due(&self, now: Duration) -> Vec<NodeId> {
-        self.by_node
-            .iter()
-            .filter(|(_, peer)| match peer {
-                Peer::Settling { awaiting, until, .. } => awaiting.is_empty() || *until <= now,
-                _ => false,
-            })
-            .map(|(node, _)| *node)
-            .collect()
+        let is_due = |death: &Settling| death.awaiting.is_empty() || death.until <= now;
+        self.settling.iter().filter(|(_, death)| is_due(death)).map(|(node, _)| *node).collect()
     }
 
     /// Keeps a survivor's word of a death until that is known here.
@@ -135,12 +135,13 @@ impl Peers {
             }
             *node != dead
         });
-        self.by_node.insert(dead, Peer::Settling { awaiting, until, told, parked: Vec::new() });
+        self.live.remove(&dead);
+        self.settling.insert(dead, Settling { awaiting, until, told, parked: Vec::new() });
     }
 
     /// A survivor has settled a death, or died itself.
     pub(crate) fn settle(&mut self, dead: NodeId, survivor: NodeId) {
-        if let Some(Peer::Settling { awaiting, told, .. }) = self.by_node.get_mut(&dead)
+        if let Some(Settling { awaiting, told, .. }) = self.settling.get_mut(&dead)
             && !awaiting.remove(&survivor)
         {
             told.insert(survivor);

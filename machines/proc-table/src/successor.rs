@@ -90,8 +90,7 @@ impl ProcTable {
     /// The coordinator is a new one, or new to this node. It may have acted on deaths in another order, and wait for words that
     /// were meant for the last one, or for nobody.
     pub(crate) fn tell_successor_of_all(&mut self) {
-        let known = self.peers.by_node.keys().copied();
-        for dead in known.filter(|node| self.peers.is_buried(*node)).collect::<Vec<NodeId>>() {
+        for dead in self.peers.buried.clone() {
             self.tell_successor(dead);
         }
     }
