@@ -101,8 +101,7 @@ impl Volumes {
         let files = self.part(volume, self.me, Some(authority.clone()));
         let volumes = self.clone();
         self.wait_for(async move {
-            let mut nodes: Vec<NodeId> =
-                volumes.mesh.peers().iter().map(|peer| peer.node).collect();
+            let mut nodes = volumes.mesh.peer_nodes();
             nodes.push(volumes.me);
             let told = files.inherit(&nodes).await;
             match volumes.install(&files, authority) {
@@ -190,7 +189,7 @@ impl Volumes {
         let _turn =
             ready.try_lock().map_err(|_| io::Error::other("an earlier move is not over"))?;
         let Some(files) = self.files(volume) else { return Ok(()) };
-        let peers: Vec<NodeId> = self.mesh.peers().iter().map(|peer| peer.node).collect();
+        let peers = self.mesh.peer_nodes();
         let resigning = files.clone();
         self.wait_for(async move { resigning.resign(peers).await })??;
         if let Some(mount) = files.mounted() {

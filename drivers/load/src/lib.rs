@@ -252,10 +252,9 @@ impl Shared {
 
     /// Sends the window to one peer at random.
     fn exchange(&self) {
-        let peers = self.mesh.peers();
+        let peers = self.mesh.peer_nodes();
         let mut state = self.lock();
-        let Some(peer) = state.random.one_of(&peers) else { return };
-        let peer = peer.node;
+        let Some(&peer) = state.random.one_of(&peers) else { return };
         let now = Instant::now();
         let own = state.own_entry(&self.mesh, now);
         let entries = state.window.best(own, now);

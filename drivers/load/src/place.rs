@@ -166,10 +166,9 @@ impl Load {
                 if node == input.own && program.role != Role::Step {
                     self.shared.ask_some(&peers);
                 } else if program.has_begun {
-                    let is_unheard = |peer: &NodeId| {
-                        let is_fresh = |it: &LoadEntry| it.node == *peer && it.age_ms <= FRESH_MS;
-                        *peer != node && !known.iter().any(is_fresh)
-                    };
+                    let fresh = known.iter().filter(|entry| entry.age_ms <= FRESH_MS);
+                    let mut is_fresh = is_among(fresh.map(|entry| entry.node));
+                    let is_unheard = |peer: &NodeId| *peer != node && !is_fresh(peer);
                     let unheard: Vec<_> = peers.iter().copied().filter(is_unheard).collect();
                     self.shared.ask_some(&unheard);
                 }
@@ -265,12 +264,15 @@ impl Load {
         node_load(&self.shared.lock().departures.added_to(entry, Instant::now()))
     }
 
-    /// The peers that would take a program.
+    /// The peers that would take a program. Every exec asks, and there may be thousands: none is looked up.
     fn peers(&self, program: &Program<'_>) -> Vec<NodeId> {
-        let peers = self.shared.mesh.peers().into_iter().map(|peer| peer.node);
+        let mut peers = self.shared.mesh.peer_nodes();
         let state = self.shared.lock();
-        let is_unfit = |node: &NodeId| program.has_begun && state.fits.get(node) == Some(&false);
-        peers.filter(|node| state.peer_takes(*node) && !is_unfit(node)).collect()
+        let fit = state.fits.iter().filter(|(_, fits)| **fits || !program.has_begun);
+        peers.retain(is_among(fit.map(|(node, _)| *node)));
+        let mut is_draining = is_among(state.window.draining());
+        peers.retain(|node| !is_draining(node));
+        peers
     }
 
     /// Whether a peer had a CPU free when it was last heard of.
@@ -367,6 +369,15 @@ impl Load {
         let (node, why) = settle(input, &answers.iter().map(load).collect::<Vec<_>>());
         let mut places = answers.into_iter().map(|(_, place)| place);
         (Placed { node, why }, places.find(|place| place.node == node))
+    }
+}
+
+/// Says of nodes, which must be asked for in order, whether they are among these, which are in order.
+fn is_among(nodes: impl Iterator<Item = NodeId>) -> impl FnMut(&NodeId) -> bool {
+    let mut nodes = nodes.peekable();
+    move |asked| {
+        while nodes.next_if(|node| node < asked).is_some() {}
+        nodes.peek() == Some(asked)
     }
 }
 

@@ -52,6 +52,11 @@ impl Window {
         self.entries.get(&node).is_none_or(|(entry, _)| entry.cpus_centi > 0)
     }
 
+    /// Returns those that have said otherwise, in order.
+    pub(crate) fn draining(&self) -> impl Iterator<Item = NodeId> {
+        self.entries.keys().copied().filter(|node| !self.takes(*node))
+    }
+
     /// Returns the last that was heard of a node.
     pub(crate) fn get(&self, node: NodeId) -> Option<&LoadEntry> {
         self.entries.get(&node).map(|(entry, _)| entry)

@@ -77,7 +77,7 @@ impl Mounts {
     /// Goes on with the newest table that others follow, in place of a lost one. They would pass a new one over as older, and
     /// what they have open would lead into new volumes of the same numbers.
     pub(crate) async fn recover(&self, volumes: &mut Volumes) {
-        let others: Vec<NodeId> = self.0.mesh.peers().into_iter().map(|peer| peer.node).collect();
+        let others = self.0.mesh.peer_nodes();
         let answers = self.ask_each(others.into_iter(), &MountsCall::Table);
         for (_, answer) in answers.join_all().await {
             if let Ok(MountsReply::Table(table)) = answer {
@@ -323,7 +323,7 @@ impl Mounts {
     }
 
     fn ask_all(&self, call: &MountsCall) -> JoinSet<Answer> {
-        let others = self.0.mesh.peers().into_iter().map(|peer| peer.node);
+        let others = self.0.mesh.peer_nodes().into_iter();
         self.ask_each(others.chain([self.0.me]), call)
     }
 

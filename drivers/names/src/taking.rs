@@ -40,9 +40,9 @@ impl Names {
         let names = self
             .0
             .mesh
-            .peers()
+            .peer_nodes()
             .into_iter()
-            .flat_map(|it| ways.map(|(way, faces)| (it.node, way, faces)));
+            .flat_map(|node| ways.map(|(way, faces)| (node, way, faces)));
         let side = names.filter_map(|name| side_of(self, name)).find(|side| {
             side.socket.local_addr().is_ok_and(|it| canonical(it) == own)
                 && side.socket.peer_addr().is_ok_and(|it| canonical(it) == peer)

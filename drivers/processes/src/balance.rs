@@ -310,8 +310,8 @@ impl Balance {
             return Sent::Stays; // It has ended, or gone with another.
         };
         // To find who goes with it spreads its memory, for good.
-        let mut peers = node.mesh.iter().flat_map(|mesh| mesh.peers());
-        if !peers.any(|peer| node.policy.takes_programs(peer.node)) {
+        let mut peers = node.mesh.iter().flat_map(|mesh| mesh.peer_nodes());
+        if !peers.any(|peer| node.policy.takes_programs(peer)) {
             return Sent::Nowhere;
         }
         let all = who_goes_with(node, pid, candidates).await;

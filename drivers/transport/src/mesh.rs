@@ -151,6 +151,12 @@ impl Mesh {
         links.values().map(|link| link.peer.clone()).collect()
     }
 
+    /// Returns only their numbers, in order.
+    #[must_use]
+    pub fn peer_nodes(&self) -> Vec<NodeId> {
+        self.core.links.read().expect("no panic under this lock").keys().copied().collect()
+    }
+
     /// Whether any peer is up.
     #[must_use]
     pub fn has_peers(&self) -> bool {

@@ -106,7 +106,7 @@ impl Overview {
     }
 
     fn everyone(&self) -> Vec<NodeId> {
-        let mut nodes: Vec<NodeId> = self.mesh.peers().iter().map(|peer| peer.node).collect();
+        let mut nodes = self.mesh.peer_nodes();
         nodes.push(self.me);
         nodes.sort_unstable();
         nodes.dedup();

@@ -191,7 +191,7 @@ impl Founder {
 
     /// Has the others go on, who have waited. `left`: the nodes that were there before. `asks`: only they know what they have.
     pub(super) async fn go_on(&self, left: &[NodeId], asks: bool) {
-        let linked: Vec<NodeId> = self.mesh.peers().iter().map(|peer| peer.node).collect();
+        let linked = self.mesh.peer_nodes();
         self.mesh.give_up_absent(&linked).await;
         if asks {
             tokio::join!(

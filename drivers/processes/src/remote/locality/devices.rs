@@ -12,7 +12,7 @@ use std::os::unix::fs::fchown;
 impl Node {
     /// The other node that a call is to be made at, by its path. `enters`: it looks into what that names.
     pub(crate) fn node_of_device(&self, path: &[u8], enters: bool) -> Option<NodeId> {
-        let peers = self.mesh.as_ref()?.peers().into_iter().map(|peer| peer.node);
+        let peers = self.mesh.as_ref()?.peer_nodes().into_iter();
         let nodes =
             peers.chain([self.id]).map(|node| (format!("n{}", node.member()), node)).collect();
         let Some(name) = entered(path, enters) else {

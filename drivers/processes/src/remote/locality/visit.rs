@@ -560,7 +560,7 @@ impl Node {
     ) -> Result<Option<NodeId>> {
         if matches!(**wanted, Wanted::Home(home) if home == self.id) {
             // It has followed the process here, which gets the description itself only by arriving.
-            let mut peers = self.mesh.iter().flat_map(|mesh| mesh.peers()).map(|peer| peer.node);
+            let mut peers = self.mesh.iter().flat_map(|mesh| mesh.peer_nodes());
             // One that was emptied may be switched off at any moment.
             let detour = peers.find(|node| self.policy.takes_programs(*node));
             return detour.map(Some).ok_or(wanted.refusal());
@@ -597,7 +597,7 @@ impl Node {
         if moves && exists(kind, number) {
             return Ok(None);
         }
-        let peers = self.mesh.iter().flat_map(|mesh| mesh.peers()).map(|peer| peer.node);
+        let peers = self.mesh.iter().flat_map(|mesh| mesh.peer_nodes());
         let makers: Vec<NodeId> = peers.filter(|node| is_number_of(*node, number)).collect();
         for maker in makers {
             if self.is_bound_at(maker, name.clone()).await {
