@@ -110,7 +110,7 @@ pub(crate) struct Node {
     pub(crate) runtime: Tasks,
     pub(crate) events: broadcast::Sender<ProcessEvent>,
     pub(crate) counts: Counts,
-    /// Tells the doorbell's thread that [`Node::arrivals`] or a deadline has changed.
+    /// Tells the doorbell's thread that [`Node::arrivals`] or a deadline has changed, or that a held call may have its outcome.
     pub(crate) bell: Arc<OwnedFd>,
     /// Guests that trace guests.
     pub(crate) tracing: Tracing,

@@ -69,6 +69,8 @@ use tokio::sync::watch;
 /// How long to wait for an answer whose absence a program would see. A call ends sooner when its peer dies, so this only bounds what a living
 /// one fails to answer: slowness is no death.
 pub const PATIENCE: std::time::Duration = std::time::Duration::from_secs(30);
+/// A wait that only an answer or a death ends. A [call](Mesh::call) with it sets no timer, and so needs no runtime.
+pub const FOREVER: std::time::Duration = std::time::Duration::from_secs(365 * 86400);
 
 /// Who a node is and how it reaches its fabric.
 #[derive(Clone, Debug)]

@@ -1,7 +1,8 @@
 //! This node's part of the mesh, as the drivers hold it.
 
 use crate::{
-    Handler, MeshConfig, MeshError, MeshStream, Network, Peer, PeerEvent, PeerTraffic, Responder,
+    FOREVER, Handler, MeshConfig, MeshError, MeshStream, Network, Peer, PeerEvent, PeerTraffic,
+    Responder,
     connect::{Greeter, Way},
     discovery::{self, Place},
     events::{self, Announced, EVENTS_MAX},
@@ -352,7 +353,8 @@ impl Drop for Call {
 }
 
 pub(crate) async fn wait(mut call: Call, to: NodeId, deadline: Duration) -> Answer {
-    match timeout(deadline, &mut call.receiver).await {
+    let answer = &mut call.receiver;
+    match if deadline < FOREVER { timeout(deadline, answer).await } else { Ok(answer.await) } {
         Ok(Ok(answer)) => {
             call.remote = None;
             answer

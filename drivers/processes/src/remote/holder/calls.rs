@@ -24,7 +24,7 @@ use dunix_guest_abi::doorbell::{
 };
 use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_linux::{Errno, Result};
-use dunix_transport::PATIENCE;
+use dunix_transport::{FOREVER, PATIENCE};
 use dunix_wire::Topic;
 use dunix_wire::processes::image::{DATAGRAM_BYTES_MAX, RemoteKind};
 use dunix_wire::processes::{
@@ -40,8 +40,6 @@ use tokio::task::JoinHandle;
 
 /// Most calls of one node in flight; at the limit a new one answers `ENOMEM`.
 const IN_FLIGHT_MAX: usize = 65536;
-/// A call on a terminal may wait for its user for ever.
-pub(crate) const FOREVER: Duration = Duration::from_secs(365 * 86400);
 
 /// A call of a process here.
 #[derive(Debug)]
@@ -169,7 +167,7 @@ impl Node {
                 self.runtime.spawn(async move { node.execute(home, request, cancelled).await }),
             )
         } else {
-            // The calls of one process go out in the order in which it makes them.
+            // The calls of one process go out in the order in which it makes them. One on a terminal may wait for its user for ever.
             Box::pin(self.send_home(home, request, FOREVER))
         };
         self.hold(Held { ring, asked, pid, home, ticket }, coming);

@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 /// How long a caller waits in his ring. No signal or move reaches him there.
 const HELD_FOR: Duration = Duration::from_millis(1);
 
-/// What a call will come to.
+/// What a call will come to. It sets no timer: it is polled outside of the runtime, which may have ended.
 pub(super) type Coming = Pin<Box<dyn Future<Output = CallOutcome> + Send>>;
 
 /// A ring whose call is under way.
@@ -88,7 +88,7 @@ impl Node {
         while let Some((until, held, mut coming)) = calls.take_woken() {
             match self.poll_outcome(held.ticket, &mut coming) {
                 Poll::Pending => {
-                    drop(lock(&calls.waiting).insert(held.ticket, (until, held, coming)))
+                    lock(&calls.waiting).insert(held.ticket, (until, held, coming));
                 }
                 // Files that come may have to be opened, which takes its time.
                 Poll::Ready(outcome) if brings_descriptors(&outcome) => {
@@ -107,8 +107,6 @@ impl Node {
     fn poll_outcome(&self, ticket: u64, coming: &mut Coming) -> Poll<CallOutcome> {
         let (woken, bell) = (self.held_calls.woken.clone(), self.bell.clone());
         let waker = Waker::from(Arc::new(Alarm { ticket, woken, bell }));
-        // For its timers.
-        let _entered = self.runtime.enter();
         coming.as_mut().poll(&mut Context::from_waker(&waker))
     }
 

@@ -9,7 +9,6 @@
 //! Nothing is taken from a process that comes, leaves or executes elsewhere: what it has open is being described then.
 //! The asker waits outside of the daemon meanwhile, so that it can be moved itself.
 
-use super::calls::FOREVER;
 use super::passing::Standing;
 use crate::call::{DoorbellCall, errno_of, wire_errno};
 use crate::host;
@@ -19,7 +18,7 @@ use crate::remote::{Offer, RemoteTable};
 use dunix_ids::{NodeId, Pid};
 use dunix_linux::guest_memory::GuestMemory;
 use dunix_linux::{Errno, Result};
-use dunix_transport::Responder;
+use dunix_transport::{FOREVER, Responder};
 use dunix_wire::processes::{DescriptorImage, ProcessesAnswer, ProcessesCall, Refusal, TakeWish};
 use dunix_wire::{Topic, decode, encode};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};

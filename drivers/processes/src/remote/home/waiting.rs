@@ -8,6 +8,7 @@ use super::watch::ready_now;
 use crate::remote::relays::pump::watch;
 use dunix_linux::waiting_call::WaitingCall;
 use dunix_linux::{Errno, Result};
+use dunix_transport::FOREVER;
 use dunix_wire::processes::image::RemoteKind;
 use rustix::event::PollFlags;
 use rustix::fs::{OFlags, fcntl_getfl};
@@ -88,9 +89,6 @@ pub(super) struct Waiting<'a> {
     interest: Interest,
     deadline: Option<Instant>,
 }
-
-/// Longer than any process lives.
-const FOREVER: Duration = Duration::from_secs(365 * 86400);
 
 impl<'a> Waiting<'a> {
     /// A call that waits to read, as the description's flags want it.

@@ -8,7 +8,6 @@
 //! only: so all that the server sends there comes from the stand-in.
 
 use crate::node::{Node, lock};
-use crate::remote::holder::calls::FOREVER;
 use crate::remote::home::execute::failed;
 use crate::remote::home::waiting::until_cancelled;
 use crate::remote::home::watch::ready_now;
@@ -17,6 +16,7 @@ use dunix_ids::{NodeId, Pid};
 use dunix_linux::messages::{self, Message};
 use dunix_linux::sock_diag::SocketDiag;
 use dunix_linux::{Errno, Result, place};
+use dunix_transport::FOREVER;
 use dunix_wire::processes::image::DATAGRAM_BYTES_MAX;
 use dunix_wire::processes::{
     CallArguments, CallExtra, CallOutcome, CallerJob, ConnectWish, ProcessesCall, ProcessesMessage,

@@ -16,7 +16,7 @@ use crate::call::Caller;
 use crate::call::DoorbellCall;
 use crate::host;
 use crate::node::{Node, lock};
-use crate::remote::holder::calls::{Exchanged, FOREVER, outcome_of};
+use crate::remote::holder::calls::{Exchanged, outcome_of};
 use crate::remote::holder::passing::Passed;
 use crate::remote::home::execute::{anew, failed};
 use crate::remote::home::objects::{Object, Purpose};
@@ -30,7 +30,7 @@ use dunix_ids::{Ino, NodeId, Pid};
 use dunix_linux::socket_options::{is_of_another_network, set_all, settings_of};
 use dunix_linux::stand_in::connect_as_process;
 use dunix_linux::{Errno, Result, messages, place};
-use dunix_transport::{Mesh, PATIENCE};
+use dunix_transport::{FOREVER, Mesh, PATIENCE};
 use dunix_wire::Topic;
 use dunix_wire::processes::image::{DATAGRAM_BYTES_MAX, RemoteKind, User};
 use dunix_wire::processes::{

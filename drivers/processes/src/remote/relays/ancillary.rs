@@ -19,7 +19,7 @@ use crate::remote::home::sockets::for_credentials;
 use bytes::Bytes;
 use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_linux::{Errno, Result};
-use dunix_transport::{PATIENCE, StreamSender};
+use dunix_transport::{FOREVER, PATIENCE, StreamSender};
 use dunix_wire::Topic;
 use dunix_wire::processes::{
     BorneKind, BorneMessage, CallExtra, CallOutcome, DescriptorImage, ProcessesCall,
@@ -31,8 +31,6 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
-/// A message may wait for room in its socket for ever, as its bytes may.
-const FOREVER: Duration = Duration::from_secs(365 * 86400);
 /// The answer where no such socket is relayed, and how soon it is asked again then. If it is no longer, its stream ends, too.
 const NO_RELAY: Errno = Errno::NOTCONN;
 const AGAIN_AFTER: Duration = Duration::from_millis(2);

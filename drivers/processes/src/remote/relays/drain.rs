@@ -4,6 +4,7 @@
 use crate::node::Node;
 use crate::remote::Relay;
 use dunix_ids::{ObjectId, Pid};
+use dunix_transport::FOREVER;
 use dunix_wire::Topic;
 use dunix_wire::processes::{ProcessesAnswer, ProcessesCall};
 use rustix::process::Signal;
@@ -14,8 +15,6 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// A reader may take its time; a home that dies ends the wait.
-pub(crate) const FOREVER: Duration = Duration::from_secs(365 * 86400);
 /// How long the end of a process waits for its readers once it [is to end](Dismissal).
 const GRACE: Duration = Duration::from_secs(1);
 /// How long the end of who had a connection waits for what he has sent: natively it would not.

@@ -11,13 +11,12 @@
 //!
 //! Refuses: a pipe that anybody else has.
 
-use super::drain::FOREVER;
 use super::pipe_ends::Link;
 use super::succession::{Heir, WAITING_MAX};
 use crate::node::Node;
 use crate::remote::{Holders, Object, Purpose, Relay};
 use dunix_ids::{NodeId, ObjectId, Pid};
-use dunix_transport::{MeshError, MeshStream, StreamEnd};
+use dunix_transport::{FOREVER, MeshError, MeshStream, StreamEnd};
 use dunix_wire::processes::relay::{Direction, Follows, Redirection};
 use dunix_wire::processes::{ProcessesAnswer, ProcessesCall, ProcessesMessage};
 use dunix_wire::{Topic, decode, encode};
