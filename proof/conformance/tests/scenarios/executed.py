@@ -49,6 +49,8 @@ def rivals():
     """execve(2): threads whose execs fail do nothing to that of another, nor to that of a child which is forked meanwhile."""
     def fail(has_failed):
         while True: LIBC.execl(b'/bin/false', b'x' * 200_000, None), has_failed.set()
+    # Else a thread that has waited long for Python's lock asks for it, and the bare fork's child waits for that thread for ever.
+    sys.setswitchinterval(1000)
     for _ in range(9):
         if os.fork() == 0:
             for has_failed in threading.Event(), threading.Event(): threading.Thread(target=fail, args=[has_failed]).start(), has_failed.wait()
