@@ -211,6 +211,14 @@ pub enum ProcessesCall {
     ExpectFiles(Vec<Vec<u8>>),
 }
 
+impl ProcessesCall {
+    /// Whether an encoded call begins as [`ProcessesCall::Remote`] does.
+    #[must_use]
+    pub fn is_remote(body: &[u8]) -> bool {
+        matches!(crate::decode_start::<u32>(body), Ok((1, _)))
+    }
+}
+
 /// The node that keeps what has a name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Keeper {
@@ -356,4 +364,20 @@ pub enum ProcessesAnswer {
     ProgramPart(#[serde(with = "serde_bytes")] Vec<u8>),
     /// The size of a pipe, or who knows it.
     Capacity(relay::Capacity),
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::encode;
+
+    #[test]
+    fn a_remote_call_is_known_by_its_beginning() {
+        let (pid, call) = (Pid::INIT, CallArguments::Status);
+        let job = crate::decode_start(&[1, 1, 0, 0, 0, 0]).expect("a job").0;
+        let request =
+            RemoteCallRequest { ticket: 0, object: 0, pid, tid: pid, job, call, context: None };
+        assert!(ProcessesCall::is_remote(&encode(&ProcessesCall::Remote(request))));
+        assert!(!ProcessesCall::is_remote(&encode(&ProcessesCall::Names)));
+    }
 }

@@ -113,8 +113,8 @@ impl Processes {
         let bell = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
         let runtime = tokio::runtime::Handle::current();
         let homes = remote::Homes::new()?;
-        let threads = (OwnThreads::start("pages")?, OwnThreads::start("relays")?);
-        let pages = threads.0.handle().clone();
+        let threads = OwnThreads::start("pages")?;
+        let pages = threads.handle().clone();
         let shared = SharedMemory::new(config.node, config.mesh.clone(), pages)?;
         let shared = Arc::new(shared);
         let limits = Limits::new(config.store.clone()).map_err(|error| {
@@ -125,7 +125,6 @@ impl Processes {
         let node = Node::new(config, table, arena, bell, own, threads, (runtime, limits));
         let node = Arc::new(node);
         remote::tell_readiness(&node)?;
-        node.homes.edges.serve_on(node.relay_threads.handle())?;
         node.shared.set_users(Arc::downgrade(&node));
         standby::start(node.clone())?;
         if let Some(mesh) = &node.mesh {

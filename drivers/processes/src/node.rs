@@ -105,8 +105,6 @@ pub(crate) struct Node {
     pub(crate) offers: Offers,
     /// Bring pages: nothing there waits for anything of a guest but its memory.
     pub(crate) page_threads: OwnThreads,
-    /// Carry the bytes of pipes between nodes. Nothing that may block for longer, as closing a socket may.
-    pub(crate) relay_threads: OwnThreads,
     pub(crate) runtime: Tasks,
     pub(crate) events: broadcast::Sender<ProcessEvent>,
     pub(crate) counts: Counts,
@@ -380,7 +378,7 @@ impl Node {
         arena: SlotArena,
         bell: OwnedFd,
         (homes, shared): (Homes, Arc<SharedMemory>),
-        (page_threads, relay_threads): (OwnThreads, OwnThreads),
+        page_threads: OwnThreads,
         (runtime, limits): (Handle, Limits),
     ) -> Node {
         Node {
@@ -418,7 +416,6 @@ impl Node {
             bearings: Bearings::default(),
             offers: Offers::default(),
             page_threads,
-            relay_threads,
             runtime: Tasks(runtime),
             events: broadcast::Sender::new(EVENTS_KEPT),
             counts: Counts::default(),

@@ -1,8 +1,7 @@
 //! Threads apart from the runtime's and the mesh's.
 //!
-//! A guest that waits for a page may hold a lock of the kernel meanwhile: a pipe's, when it reads into the
-//! page or writes it. Whoever touches that pipe then waits with it, uninterruptibly, `O_NONBLOCK` or not. So who
-//! brings pages must not be who serves pipes, and neither may be who shows other nodes that this one lives.
+//! A guest that waits for a page may hold a lock of the kernel meanwhile: a pipe's, when it reads into the page or writes it. So who
+//! brings pages must not be who [touches pipes](dunix_transport::pipe_thread), and neither may be who shows other nodes that this one lives.
 
 use crate::remote::watch_fd;
 use dunix_linux::capabilities::is_lent;
@@ -19,7 +18,7 @@ use tokio::io::Interest;
 use tokio::runtime::{Builder, EnterGuard, Handle, Runtime};
 use tokio::task::JoinHandle;
 
-/// Of each kind: one may work while the other waits.
+/// One may work while the other waits.
 const THREADS: usize = 2;
 
 /// Ends with the value, and what runs there with it.
@@ -37,9 +36,7 @@ impl OwnThreads {
             .thread_name(name)
             .enable_all()
             .build();
-        threads
-            .map(|threads| OwnThreads(Some(threads)))
-            .map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::AGAIN))
+        threads.map(|threads| OwnThreads(Some(threads))).map_err(no_thread)
     }
 
     /// Where to spawn what is to run there.
@@ -54,6 +51,12 @@ impl OwnThreads {
     pub(crate) fn enter(&self) -> EnterGuard<'_> {
         self.handle().enter()
     }
+}
+
+/// Why a thread could not be started.
+#[expect(clippy::needless_pass_by_value, reason = "for map_err")]
+pub(crate) fn no_thread(error: std::io::Error) -> Errno {
+    Errno::from_io_error(&error).unwrap_or(Errno::AGAIN)
 }
 
 /// The daemon's runtime. What is spawned by this goes on in the span of the system call that its spawner works for.

@@ -5,6 +5,7 @@
 //! ```
 //! What sleeps belongs to its wakers. Who wakes it after its runtime has ended drops it, and so must hold no lock that this needs.
 
+use crate::pipe_thread::Spawner;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Wake, Waker};
 use tokio::{runtime::Handle, task::coop};
@@ -20,13 +21,23 @@ pub trait Dormant: Sized + Send + 'static {
 
 /// Has it work on the caller's runtime whenever it has news, until it ends.
 pub fn spawn(dormant: impl Dormant) {
-    let state = Mutex::new(State::Asleep(dormant));
-    Arc::new(Bed { runtime: Handle::current(), state }).wake();
+    Bed::make(Place::Runtime(Handle::current()), dormant);
+}
+
+/// The same on a thread for pipes.
+pub fn spawn_on(thread: Spawner, dormant: impl Dormant) {
+    Bed::make(Place::Pipes(thread), dormant);
 }
 
 struct Bed<T> {
-    runtime: Handle,
+    place: Place,
     state: Mutex<State<T>>,
+}
+
+/// Where it works.
+enum Place {
+    Runtime(Handle),
+    Pipes(Spawner),
 }
 
 enum State<T> {
@@ -37,6 +48,10 @@ enum State<T> {
 }
 
 impl<T: Dormant> Bed<T> {
+    fn make(place: Place, dormant: T) {
+        Arc::new(Bed { place, state: Mutex::new(State::Asleep(dormant)) }).wake();
+    }
+
     async fn run(self: Arc<Self>, mut dormant: T) {
         let waker = Waker::from(self.clone());
         loop {
@@ -71,7 +86,11 @@ impl<T: Dormant> Wake for Bed<T> {
     fn wake(self: Arc<Self>) {
         let former = std::mem::replace(&mut *self.state(), State::Roused);
         if let State::Asleep(dormant) = former {
-            self.runtime.spawn(self.clone().run(dormant));
+            let task = self.clone().run(dormant);
+            match &self.place {
+                Place::Runtime(runtime) => drop(runtime.spawn(task)),
+                Place::Pipes(thread) => thread.spawn(task).detach(),
+            }
         }
     }
 }

@@ -42,6 +42,11 @@ impl Delivery {
         body + ENTRY_BYTES
     }
 
+    /// As [`Handler::is_quick`](crate::Handler::is_quick).
+    pub(crate) fn is_quick(&self, core: &Core) -> bool {
+        matches!(self, Delivery::Call(topic, body, _) if core.handler(*topic).is_some_and(|it| it.is_quick(body)))
+    }
+
     /// Gives it to whom it is for.
     pub(crate) fn hand_over(self, core: &Core, from: NodeId) {
         // Without a handler a responder is dropped, which says so to the caller, and so is a stream, which resets it.
@@ -107,6 +112,11 @@ impl Inbox {
             }
         }
         true
+    }
+
+    /// Whether it is open, and all that has come has been handed over.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.lock().reader.is_some()
     }
 
     /// Ready while there is room.

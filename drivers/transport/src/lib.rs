@@ -41,7 +41,9 @@ mod meet;
 mod members;
 mod mesh;
 mod outbox;
+pub mod pipe_thread;
 pub mod room;
+pub mod standby;
 mod statistics;
 mod stream;
 mod stream_table;
@@ -181,6 +183,10 @@ pub trait Handler: Send + Sync + 'static {
     fn handle_message(&self, from: NodeId, body: Bytes) -> Result<(), Malformed>;
     /// A call; the answer may be given later, from anywhere.
     fn handle_call(&self, from: NodeId, body: Bytes, reply: Responder) -> Result<(), Malformed>;
+    /// Whether this call may be handled on the mesh's own threads, by their rules, if all before it has been: that spares a wake. Asked there.
+    fn is_quick(&self, _call: &[u8]) -> bool {
+        false
+    }
     /// A byte stream that a peer opened.
     fn handle_stream(
         &self,

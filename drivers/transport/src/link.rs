@@ -59,7 +59,7 @@ pub(crate) struct Link {
     /// What came of [`Lane::Control`] and [`Lane::Streams`], for handlers.
     inboxes: [Arc<Inbox>; 2],
     calls: Mutex<Calls>,
-    /// Held for reading while a prompt handler runs; `false` once the link is closed.
+    /// Held for reading while a handler runs on the mesh's own threads; `false` once the link is closed.
     open: RwLock<bool>,
     /// How many lanes were reset.
     resets: AtomicUsize,
@@ -410,9 +410,10 @@ impl LinkSink {
         }
     }
 
-    /// Hands over at once what is prompt, else leaves it to the inbox.
+    /// Hands over at once what is prompt, or quick and next, else leaves it to the inbox.
     fn deliver(&self, delivery: Delivery) -> Result<(), LaneError> {
-        let Some(inbox) = self.link.inbox(self.lane) else {
+        let waits = |inbox: &&Arc<Inbox>| !(inbox.is_idle() && delivery.is_quick(&self.core));
+        let Some(inbox) = self.link.inbox(self.lane).filter(waits) else {
             let _callers = self.core.callers.enter();
             delivery.hand_over(&self.core, self.link.peer.node);
             return Ok(());

@@ -51,6 +51,19 @@ async fn messages_and_calls_keep_their_order() {
 }
 
 #[tokio::test]
+async fn only_quick_calls_are_handled_by_the_mesh_s_threads() {
+    let (_segment, _ca, one, _two) = pair().await;
+    let is_at_once = async |kind: u8| {
+        one.mesh.call(NodeId(2), TOPIC, vec![kind, b'?'], PATIENCE).await.expect("answered")
+            == "mesh"
+    };
+    assert!(!is_at_once(0).await);
+    // Who has handed that one over may not have looked for the next yet.
+    tokio::time::timeout(PATIENCE, async { while !is_at_once(1).await {} }).await.expect("in time");
+    assert!(!is_at_once(0).await);
+}
+
+#[tokio::test]
 async fn a_node_talks_to_itself() {
     let (_segment, _ca, mut one, _two) = pair().await;
     one.mesh.send(NodeId(1), TOPIC, b"note".to_vec()).expect("room");

@@ -7,6 +7,7 @@ use dunix_admin_api::{
     VolumeRequest, VolumeSource,
 };
 use dunix_ids::{NodeId, Pid};
+use dunix_transport::pipe_thread::Spawner;
 use std::{convert::Infallible, future::Future, os::fd::OwnedFd, pin::Pin};
 use tokio::sync::{mpsc, oneshot};
 
@@ -140,6 +141,8 @@ pub struct Running {
     pub stderr: Option<OwnedFd>,
     /// The other ends of its [further](RunRequest::further) pipes.
     pub further: Vec<(Stream, Direction, OwnedFd)>,
+    /// Where these descriptors are used: a program may keep a pipe locked.
+    pub carrier: Spawner,
     pub control: Box<dyn RunControl>,
     /// The signals that stop it, if it is a [job](RunRequest::is_job).
     pub stops: mpsc::Receiver<u8>,

@@ -10,6 +10,8 @@ use std::{
     task::{Context, Poll},
 };
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::UnixStream;
+use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 
 /// Least room for a read of frames.
 const READ_BYTES: usize = 16 << 10;
@@ -18,6 +20,15 @@ const READ_BYTES: usize = 16 << 10;
 pub(crate) struct FrameReader<R> {
     stream: R,
     buffer: BytesMut,
+}
+
+impl FrameReader<OwnedReadHalf> {
+    /// Has the caller's runtime watch the socket from now on; `output` is its other half.
+    pub(crate) fn take_over(self, output: OwnedWriteHalf) -> io::Result<(Self, OwnedWriteHalf)> {
+        let socket = self.stream.reunite(output).map_err(io::Error::other)?.into_std()?;
+        let (stream, output) = UnixStream::from_std(socket)?.into_split();
+        Ok((FrameReader { stream, buffer: self.buffer }, output))
+    }
 }
 
 impl<R: AsyncRead + Unpin> FrameReader<R> {

@@ -20,7 +20,7 @@ use dunix_admin_api::{
     AdminError, ClientFrame, DATA_BYTES_MAX, Direction, EXEC_BYTES_MAX, ErrorKind, ExitStatus,
     FURTHER_MAX, RunRequest, ServerFrame, Stream, WINDOW_BYTES,
 };
-use dunix_transport::room::Room;
+use dunix_transport::{pipe_thread::Task, room::Room};
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     fs::OFlags,
@@ -34,7 +34,6 @@ use tokio::{
     io::unix::AsyncFd,
     net::unix::{OwnedReadHalf, OwnedWriteHalf},
     sync::{Semaphore, mpsc, watch},
-    task::JoinHandle,
     time::{Instant, sleep_until},
 };
 
@@ -77,13 +76,23 @@ pub(crate) async fn run<B: AdminBackend>(
     relay(running, has_terminal, input, output).await
 }
 
-/// Relays for a program that runs until it ends or the client leaves.
+/// Relays for a program that runs until it ends or the client leaves. All of that is done by its carrier: no frame has to wake another thread.
 pub(super) async fn relay(
     running: Running,
     has_terminal: bool,
-    mut input: FrameReader<OwnedReadHalf>,
+    input: FrameReader<OwnedReadHalf>,
     output: OwnedWriteHalf,
 ) -> io::Result<()> {
+    running.carrier.clone().spawn(carry(running, has_terminal, input, output)).await
+}
+
+async fn carry(
+    running: Running,
+    has_terminal: bool,
+    input: FrameReader<OwnedReadHalf>,
+    output: OwnedWriteHalf,
+) -> io::Result<()> {
+    let (mut input, output) = input.take_over(output)?;
     let (outgoing, frames) = mpsc::channel(OUTGOING_FRAMES_MAX);
     // The queue has room, and its receiver is here.
     if let Some(warning) = &running.warning {
@@ -91,13 +100,10 @@ pub(super) async fn relay(
     }
     // Before any output: the client makes its terminal raw for that.
     let _ = outgoing.try_send(ServerFrame::Started { pid: running.pid, node: running.node });
-    let writer = tokio::spawn(write_frames(frames, output));
+    let writer = running.carrier.spawn(write_frames(frames, output));
     let result = Session::new(running, has_terminal, outgoing)?.relay(&mut input).await;
     // The session held the last sender: the writer ends once all is written.
-    match writer.await {
-        Ok(written) => result.and(written),
-        Err(_) => result,
-    }
+    result.and(writer.await)
 }
 
 fn check(request: &RunRequest) -> Result<(), AdminError> {
@@ -151,13 +157,14 @@ struct Feed {
     queue: Option<mpsc::UnboundedSender<Vec<u8>>>,
     /// What the client has left; the task gives it back.
     credit: Arc<Semaphore>,
-    task: JoinHandle<()>,
+    _task: Task<()>,
 }
 
 /// Carries an output stream.
 struct Pump {
     credit: Arc<Semaphore>,
-    task: JoinHandle<()>,
+    /// `None` once its end was waited for, or its output is closed.
+    task: Option<Task<()>>,
 }
 
 /// What a pump hears of the program.
@@ -170,13 +177,6 @@ struct Fate {
 
 fn no_stops() -> mpsc::Receiver<u8> {
     mpsc::channel(1).1
-}
-
-impl Drop for Session {
-    fn drop(&mut self) {
-        self.feeds.values().for_each(|feed| feed.task.abort());
-        self.pumps.values().for_each(|pump| pump.task.abort());
-    }
 }
 
 impl Session {
@@ -204,9 +204,9 @@ impl Session {
         let (queue, queued) = mpsc::unbounded_channel();
         let is_terminal = self.has_terminal && stream == Stream::STDIN;
         let (given_back, outgoing) = (Arc::clone(&credit), self.outgoing.clone());
-        let task =
-            tokio::spawn(feed_input(sink, stream, queued, given_back, outgoing, is_terminal));
-        self.feeds.insert(stream, Feed { queue: Some(queue), credit, task });
+        let feed = feed_input(sink, stream, queued, given_back, outgoing, is_terminal);
+        let task = self.running.carrier.spawn(feed);
+        self.feeds.insert(stream, Feed { queue: Some(queue), credit, _task: task });
     }
 
     /// The first one tells of stops.
@@ -215,7 +215,7 @@ impl Session {
         let stops = std::mem::replace(&mut self.running.stops, no_stops());
         let fate = Fate { ended: self.ended.subscribe(), stops, stopped_by: None };
         let pump = pump_output(source, stream, Arc::clone(&credit), self.outgoing.clone(), fate);
-        self.pumps.insert(stream, Pump { credit, task: tokio::spawn(pump) });
+        self.pumps.insert(stream, Pump { credit, task: Some(self.running.carrier.spawn(pump)) });
     }
 
     async fn relay(mut self, input: &mut FrameReader<OwnedReadHalf>) -> io::Result<()> {
@@ -265,13 +265,15 @@ impl Session {
     }
 
     fn outputs_finished(&self) -> bool {
-        self.pumps.values().all(|pump| pump.task.is_finished())
+        self.pumps.values().all(|pump| pump.task.is_none())
     }
 
     async fn wait_for_outputs(&mut self) {
-        // A pump that was aborted (its output is closed) has finished too.
-        for pump in self.pumps.values_mut().filter(|pump| !pump.task.is_finished()) {
-            let _ = (&mut pump.task).await;
+        for pump in self.pumps.values_mut() {
+            if let Some(task) = &mut pump.task {
+                task.await;
+            }
+            pump.task = None;
         }
     }
 
@@ -286,8 +288,8 @@ impl Session {
                 return Err(io::ErrorKind::BrokenPipe.into());
             }
             ClientFrame::OutputClosed(stream) => {
-                if let Some(pump) = self.pumps.get(&stream) {
-                    pump.task.abort();
+                if let Some(pump) = self.pumps.get_mut(&stream) {
+                    pump.task = None;
                 }
             }
             ClientFrame::Resize(size) => self.running.control.resize(size),

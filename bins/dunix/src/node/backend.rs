@@ -26,6 +26,7 @@ use dunix_mounts::Mounts;
 use dunix_names::Names;
 use dunix_processes::{Asker, LaunchError, Processes, RestoreSpec, RunError, RunHandle, RunSpec};
 use dunix_transport::PATIENCE;
+use dunix_transport::pipe_thread::PipeThread;
 use dunix_wire::processes::StartStep;
 use rustix::fs::{Mode, fchmod};
 use rustix::io::fcntl_dupfd_cloexec;
@@ -61,6 +62,8 @@ pub(super) struct Backend {
     founder: Option<Founder>,
     /// The guests' mount namespace.
     guests: OwnedFd,
+    /// Carries the streams of runs.
+    carrier: PipeThread,
 }
 
 impl Backend {
@@ -76,8 +79,8 @@ impl Backend {
             Option<Arc<Machine>>,
         ),
         (names, founder, guests): (Names, Option<Founder>, OwnedFd),
-    ) -> Backend {
-        Backend {
+    ) -> std::io::Result<Backend> {
+        Ok(Backend {
             config,
             processes,
             overview,
@@ -89,7 +92,8 @@ impl Backend {
             names,
             founder,
             guests,
-        }
+            carrier: PipeThread::start("runs")?,
+        })
     }
 
     /// Which node a run asks for; `None` leaves it to the policy.
@@ -201,6 +205,7 @@ impl Backend {
             stdout,
             stderr,
             further: Vec::new(),
+            carrier: self.carrier.spawner().clone(),
             control: Box::new(Control {
                 pid,
                 uid,

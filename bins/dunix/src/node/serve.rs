@@ -307,7 +307,7 @@ async fn serve_node(start: Start) -> Result<End> {
     let admits = config.admits;
     let volumes = (tree.clone(), volumes, mounts, machine);
     let parts = (names, founder, tree_users);
-    let backend = Backend::new(config, processes.clone(), overview, terminals, volumes, parts);
+    let backend = Backend::new(config, processes.clone(), overview, terminals, volumes, parts)?;
     let (backend, first) = (Arc::new(backend), space.id_first);
     let mut ended = signal(SignalKind::terminate())?;
     let end = tokio::select! {

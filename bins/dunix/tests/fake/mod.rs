@@ -9,6 +9,7 @@ use dunix_admin_api::{
     VolumeRequest, VolumeSource,
 };
 use dunix_ids::{NodeId, Pid};
+use dunix_transport::pipe_thread::PipeThread;
 use rustix::{
     pipe::{PipeFlags, pipe_with},
     process::{Signal, kill_process_group},
@@ -30,7 +31,7 @@ use std::{
     path::{Path, PathBuf},
     process::{Command, Output, Stdio},
     sync::{
-        Arc, Mutex,
+        Arc, LazyLock, Mutex,
         atomic::{AtomicU32, Ordering},
     },
 };
@@ -378,6 +379,7 @@ impl AdminBackend for Fake {
 }
 
 fn start(request: &RunRequest, hang_ups: Arc<AtomicU32>) -> Result<Running, AdminError> {
+    static CARRIER: LazyLock<PipeThread> = LazyLock::new(|| PipeThread::start("runs").unwrap());
     let mut terminal = None;
     let ((stdin, stdout, stderr), theirs) = match request.terminal {
         Some(wanted) => {
@@ -403,6 +405,7 @@ fn start(request: &RunRequest, hang_ups: Arc<AtomicU32>) -> Result<Running, Admi
         stdout,
         stderr,
         further: Vec::new(),
+        carrier: CARRIER.spawner().clone(),
         control: Box::new(Control { group, terminal, hang_ups }),
         stops: tokio::sync::mpsc::channel(1).1,
         exit: Box::pin(async move { status(exit.await.unwrap()) }),

@@ -29,6 +29,10 @@ impl Handler for MeshFace {
         Ok(())
     }
 
+    fn is_quick(&self, call: &[u8]) -> bool {
+        ProcessesCall::is_remote(call)
+    }
+
     fn handle_call(&self, from: NodeId, body: Bytes, reply: Responder) -> Result<(), Malformed> {
         let node = &self.0;
         match decode::<ProcessesCall>(&body)? {
@@ -43,11 +47,8 @@ impl Handler for MeshFace {
                 });
             }
             ProcessesCall::Remote(request) => {
-                let node = node.clone();
                 // Before the next message is taken: it may cancel this call.
-                let cancelled = node.homes.begin_call(from, request.ticket);
-                node.runtime.clone().spawn(async move {
-                    let outcome = node.execute(from, request, cancelled).await;
+                node.begin_to_execute(from, request, |outcome| {
                     reply.send(encode(&ProcessesAnswer::Remote(outcome)));
                 });
             }

@@ -159,7 +159,7 @@ pub(crate) enum Seen {
 }
 
 /// Answers calls with their own body; calls that say `hold` are held until the node ends, those that
-/// say `drop` are dropped. Tells the test everything.
+/// say `drop` are dropped, and a byte and `?` are told the name of its thread. Those with an odd first byte are quick. Tells the test everything.
 pub(crate) struct Recorder {
     seen: mpsc::UnboundedSender<Seen>,
     held: Mutex<Vec<Responder>>,
@@ -174,6 +174,10 @@ impl Handler for Recorder {
         Ok(())
     }
 
+    fn is_quick(&self, call: &[u8]) -> bool {
+        call.first().is_some_and(|byte| byte % 2 == 1)
+    }
+
     fn handle_call(
         &self,
         from: NodeId,
@@ -183,6 +187,7 @@ impl Handler for Recorder {
         match body.as_ref() {
             b"hold" => self.held.lock().expect("no panic").push(reply),
             b"drop" => drop(reply),
+            [_, b'?'] => reply.send(std::thread::current().name().unwrap_or_default().into()),
             _ => reply.send_bytes(body.clone()),
         }
         let _ = self.seen.send(Seen::Call(from, body.to_vec()));

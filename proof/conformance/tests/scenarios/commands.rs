@@ -25,6 +25,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("what_is_restored_is_a_job_too", what_is_restored_is_a_job_too),
     Scenario::new("a_run_is_a_job_of_the_caller_s_shell", a_run_is_a_job_of_the_caller_s_shell),
     Scenario::new("run_relays_input", run_relays_input),
+    Scenario::new("locked_inputs_of_runs_stall_no_node", locked_inputs_of_runs_stall_no_node),
     Scenario::new("unknown_node_is_named", unknown_node_is_named),
     Scenario::new("dead_pids_are_errors", dead_pids_are_errors),
     Scenario::new("foreign_binaries_are_refused", foreign_binaries_are_refused),
@@ -538,4 +539,36 @@ assert [it['comm'] for it in listed if it['pid'] == os.getpid()] == ['a) (b']
     let outcome =
         lab.dunix(&["run", "--local", "python3", "-c", SCRIPT, &binary.to_string_lossy()])?;
     expect(&outcome, 0, "")
+}
+
+/// splice(2) keeps its pipe locked while it waits for room in a socket.
+fn locked_inputs_of_runs_stall_no_node(lab: &Lab) -> Verdict {
+    const PROGRAM: &str = r"
+import contextlib, os, select, signal, socket, sys, threading, time
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+near, far = socket.socketpair()
+with contextlib.suppress(BlockingIOError):
+    while True: near.send(bytes(1 << 16), socket.MSG_DONTWAIT)
+print(os.getpid(), flush=True), select.select([0], [], [])
+(thread := threading.Thread(target=lambda: (os.splice(0, near.fileno(), 1), near.close()))).start()
+while not all(time.sleep(.01) or ') S' in open(f'/proc/self/task/{thread.native_id}/stat').read() for _ in range(10)): pass
+print('locked\nstill', flush=True), signal.sigwait([signal.SIGTERM])
+print(far.makefile().read().lstrip('\0') + sys.stdin.read())";
+    let mut runs = Vec::new();
+    // More than a daemon has threads of any kind.
+    for _ in 0..5 {
+        let command = lab.command(&["run", "--local", "python3", "-c", PROGRAM]);
+        let (mut run, pid) = Dialogue::start(command)?;
+        run.ask("<")?;
+        run.ask(">")?;
+        runs.push((run, pid));
+        let other = lab.dunix(&["run", "--local", "echo", "flows"])?;
+        if other.stdout != "flows\n" {
+            return Err(other.to_string());
+        }
+    }
+    runs.into_iter().try_for_each(|(run, pid)| {
+        lab.dunix(&["kill", pid.trim()])?;
+        run.end("<>\n")
+    })
 }

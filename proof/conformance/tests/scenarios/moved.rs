@@ -24,6 +24,10 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("splices_from_sockets_stall_no_node", |lab| {
         same_here(lab, include_str!("splicers.py"), "")
     }),
+    Scenario::new("locked_pipes_with_relays_stall_no_node", |lab| jammed(lab, "relayed")),
+    Scenario::new("calls_on_locked_pipes_stall_no_node", |lab| jammed(lab, "called")),
+    Scenario::new("ends_of_locked_pipes_stall_no_node", |lab| jammed(lab, "closed")),
+    Scenario::new("locked_pipes_keep_no_exec_waiting", |lab| jammed(lab, "inherited")),
     Scenario::new("unread_tcp_delays_no_end", |lab| {
         same_here(lab, include_str!("backed_up.py"), "")
     }),
@@ -555,6 +559,10 @@ pub(super) fn same_here(lab: &Lab, program: &str, case: &str) -> Verdict {
 
 fn unnamed(lab: &Lab, case: &str) -> Verdict {
     same_here(lab, include_str!("unnamed.py"), case)
+}
+
+fn jammed(lab: &Lab, case: &str) -> Verdict {
+    same_here(lab, include_str!("jammed.py"), case)
 }
 
 fn retained(lab: &Lab, case: &str) -> Verdict {

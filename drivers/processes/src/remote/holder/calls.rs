@@ -36,7 +36,7 @@ use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
-use tokio::task::JoinHandle;
+use tokio::sync::oneshot;
 
 /// Most calls of one node in flight; at the limit a new one answers `ENOMEM`.
 const IN_FLIGHT_MAX: usize = 65536;
@@ -162,10 +162,9 @@ impl Node {
             }))
         } else if home == self.id {
             // Not by the mesh: the word that gives it up would overtake it.
-            let (node, cancelled) = (self.clone(), self.homes.begin_call(home, ticket));
-            outcome_of_task(
-                self.runtime.spawn(async move { node.execute(home, request, cancelled).await }),
-            )
+            let (done, outcome) = oneshot::channel();
+            self.begin_to_execute(home, request, |outcome| drop(done.send(outcome)));
+            outcome_of_task(outcome)
         } else {
             // The calls of one process go out in the order in which it makes them. One on a terminal may wait for its user for ever.
             Box::pin(self.send_home(home, request, FOREVER))
@@ -666,7 +665,9 @@ impl Node {
     }
 }
 
-fn outcome_of_task(task: JoinHandle<CallOutcome>) -> Coming {
+fn outcome_of_task<E>(
+    task: impl Future<Output = std::result::Result<CallOutcome, E>> + Send + 'static,
+) -> Coming {
     Box::pin(async { task.await.unwrap_or_else(|_| failed(Errno::IO)) })
 }
 

@@ -6,9 +6,11 @@
 
 use super::in_transit::has_passengers;
 use crate::node::lock;
+use crate::threads::Tasks;
 use dunix_linux::waiting_call::drop_briefly;
 use rustix::fs::{FileType, fstat, readlink};
 use rustix::net::sockopt::socket_linger;
+use rustix::pipe::fcntl_getpipe_size;
 use std::cell::Cell;
 use std::ops::Deref;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
@@ -19,6 +21,8 @@ use tokio::sync::oneshot;
 
 /// How long the end of a pipe or a terminal is waited for, or to hear that it is a file. It takes microseconds, and whoever hears of it finds the pipe closed.
 const CLOSED_WITHIN: Duration = Duration::from_millis(20);
+/// How long a pipe has to be locked to count as such; a thread may merely lack a processor.
+const LOCKED_AFTER: Duration = Duration::from_secs(1);
 
 thread_local! {
     /// The thread may wait for the lock of a pipe.
@@ -40,6 +44,17 @@ pub(crate) fn drop_together<T: Send + 'static>(things: Vec<T>) {
     });
     let _ = dropped.recv_timeout(CLOSED_WITHIN);
     drop_rest();
+}
+
+/// Whether somebody keeps a pipe locked, as another thread finds out. Blocks.
+pub(crate) fn is_locked(pipe: &OwnedFd, runtime: &Tasks) -> bool {
+    let Ok(pipe) = pipe.try_clone() else { return false };
+    let (done, touched) = mpsc::channel::<()>();
+    runtime.spawn_blocking(move || {
+        let _ = fcntl_getpipe_size(pipe);
+        drop(done);
+    });
+    touched.recv_timeout(LOCKED_AFTER) == Err(mpsc::RecvTimeoutError::Timeout)
 }
 
 /// A descriptor that is closed by another thread if that takes long.

@@ -26,6 +26,7 @@ use dunix_guest_abi::doorbell::{
 use dunix_ids::NodeId;
 use dunix_linux::waiting_call::briefly;
 use dunix_linux::{Errno, Result, aimed, plain_calls, terminal_calls};
+use dunix_transport::cause;
 use dunix_wire::processes::image::{CALL_BYTES_MAX, RemoteKind};
 use dunix_wire::processes::{
     CallArguments, CallContext, CallExtra, CallOutcome, CallerJob, RemoteCallRequest,
@@ -63,8 +64,25 @@ const PASS_CREDENTIALS: (u32, u64, u64) = (54, 1, 16);
 pub(crate) type Done = CallOutcome;
 
 impl Node {
+    /// Begins a call, which can be cancelled from now on; `done` gets what it has returned. Waits for nothing.
+    pub(crate) fn begin_to_execute(
+        self: &Arc<Node>,
+        from: NodeId,
+        request: RemoteCallRequest,
+        done: impl FnOnce(CallOutcome) + Send + 'static,
+    ) {
+        let (node, cancelled) = (self.clone(), self.homes.begin_call(from, request.ticket));
+        let is_pipe = self.homes.is_called_pipe(request.object);
+        let task = async move { done(node.execute(from, request, cancelled).await) };
+        if is_pipe {
+            self.homes.pipe_calls.spawner().spawn(cause::carry(task)).detach();
+        } else {
+            self.runtime.spawn(task);
+        }
+    }
+
     /// Runs a call and says what it returned. `cancelled` is told if its caller gives it up.
-    pub(crate) async fn execute(
+    async fn execute(
         self: &Arc<Node>,
         from: NodeId,
         request: RemoteCallRequest,

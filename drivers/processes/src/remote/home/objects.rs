@@ -17,9 +17,11 @@ use crate::remote::relays::pipe_ends::{Carried, CarriedEnd};
 use crate::remote::relays::pump::Edges;
 use crate::remote::relays::relay::Relay;
 use crate::remote::relays::succession::Heirs;
+use crate::threads::no_thread;
 use dunix_ids::{NodeId, ObjectId};
 use dunix_linux::waiting_call::briefly;
 use dunix_linux::{Errno, Result, kcmp};
+use dunix_transport::pipe_thread::PipeThread;
 use dunix_wire::processes::image::RemoteKind;
 use dunix_wire::processes::rehoming::Successor;
 use rustix::fs::{AtFlags, Mode, OFlags, StatxFlags, fcntl_getfl, makedev, open, statx};
@@ -86,13 +88,17 @@ impl Purpose {
 /// All objects of this node.
 #[derive(Debug)]
 pub(crate) struct Homes {
-    /// Nobody asks the tree under this lock, nor closes what may be a file of it.
+    /// Nobody asks the tree under this lock, nor closes what may be a file of it: the mesh's own threads take it, too.
     kept: Mutex<Kept>,
     pub(super) watches: Watches,
     /// What relays of this node have an end of.
     pub(crate) carried: Carried,
     /// What their pumps wait for, of pipes.
     pub(crate) edges: Arc<Edges>,
+    /// Where those pumps run.
+    pub(crate) pumps: PipeThread,
+    /// Where calls on pipes are made: not behind the pumps, which may always have work.
+    pub(super) pipe_calls: PipeThread,
     /// Relays that write to pipes of this node.
     pub(crate) heirs: Heirs,
     /// Sockets of this node that are relayed.
@@ -144,12 +150,16 @@ impl Homes {
         let past = Past::default();
         let carried = Carried::new(past.clone());
         let (kept, heirs, carriers, connections, rehoming, looks) = Default::default();
-        let (watches, edges) = (Watches::new()?, Edges::new()?);
+        let pumps = PipeThread::start("relays").map_err(no_thread)?;
+        let pipe_calls = PipeThread::start("pipe calls").map_err(no_thread)?;
+        let (watches, edges) = (Watches::new()?, Edges::serve_on(pumps.spawner().clone())?);
         Ok(Homes {
             kept,
             watches,
             carried,
             edges,
+            pumps,
+            pipe_calls,
             heirs,
             carriers,
             connections,
@@ -195,6 +205,12 @@ impl Homes {
     /// The same, unless it has another home or is getting one.
     pub(crate) fn get_staying(&self, serial: u64) -> Option<Arc<Object>> {
         self.get(serial).filter(|it| it.purpose != Purpose::Forward && it.gate().is_open())
+    }
+
+    /// Whether it is a pipe for calls. Takes no reference, which might be the last.
+    pub(super) fn is_called_pipe(&self, serial: u64) -> bool {
+        let is_it = |held: &Held| held.object.purpose == Purpose::Calls(RemoteKind::Pipe);
+        lock(&self.kept).objects.get(&serial).is_some_and(is_it)
     }
 
     /// The numbers of all objects.

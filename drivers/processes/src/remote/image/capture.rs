@@ -15,6 +15,7 @@ use crate::moving::Objects;
 use crate::node::Node;
 use crate::procfs::is_process_folder;
 use crate::remote::exec::renamed::learn_names;
+use crate::remote::home::deferred_close::is_locked;
 use crate::remote::home::objects::{self, Object, Purpose};
 use crate::remote::home::watch::{is_write_shut, ready_now};
 use crate::remote::{RemoteFd, RemoteTable};
@@ -481,6 +482,10 @@ impl Capture {
         let is_broken = ready_now(fd) & rustix::event::PollFlags::ERR.bits() != 0;
         if self.has_both_ends(fd) || flags & OFlags::DIRECT.bits() != 0 || is_broken {
             // What it has written it can read at once; a relay would join packets, and take what nobody reads.
+            return self.leave_for_calls(fd, stat, RemoteKind::Pipe);
+        }
+        if is_locked(fd, &self.offer.node.runtime) {
+            // To open it would wait, where an exec or a move on one machine does not.
             return self.leave_for_calls(fd, stat, RemoteKind::Pipe);
         }
         // Read when the end is kept: see `relays/capacity.rs`.

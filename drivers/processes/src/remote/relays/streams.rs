@@ -5,6 +5,7 @@ use super::pipe_ends::{CarriedEnd, Link};
 use super::pump::{Ending, Relayed, receive_into, relay_socket, send_pipe};
 use super::relay::{Fixed, Orders, Relay, StandsFor};
 use super::{connections, succession};
+use crate::Boxed;
 use crate::node::Node;
 use crate::remote::home::objects::Object;
 use crate::remote::image::rebuild::PendingRelay;
@@ -17,7 +18,6 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use tokio::runtime::Handle;
 
 /// How long the home of a pipe may take to hear of its next relay.
 const NAMED_WITHIN: Duration = Duration::from_secs(10);
@@ -55,7 +55,7 @@ impl Node {
             }
             Follows::Passed(turn) => {
                 stream.hold();
-                self.carriers(header.direction).spawn(async move {
+                self.spawn_relay(header.direction, async move {
                     let claimed = node.homes.heirs.claim(header.object, (from, turn)).await;
                     match claimed {
                         Some(pipe) => {
@@ -86,15 +86,15 @@ impl Node {
                 }
             },
         };
-        let on = self.carriers(header.direction);
+        let direction = header.direction;
         let object = ObjectId { home: self.id, serial: header.object };
-        match header.direction {
-            Direction::Write => on.spawn(async move {
+        match direction {
+            Direction::Write => self.spawn_relay(direction, async move {
                 end.link(Link::Inlet(object));
                 let pipe = node.homes.heirs.begin(header.object, from, (fd, end));
                 node.take_in_bytes(header.object, from, Some(pipe.fd.clone()), pipe, stream);
             }),
-            Direction::Read => on.spawn(async move {
+            Direction::Read => self.spawn_relay(direction, async move {
                 let (relay, orders) = Relay::new(end.file(), None, StandsFor::Itself);
                 let (pipe, relay) = (Arc::new(fd), Arc::new(relay));
                 relay.note_admitted();
@@ -106,7 +106,7 @@ impl Node {
             Direction::Both => {
                 let to_carry = self.begin_to_carry((header.object, end, connected), fd, from);
                 let first = Carrier { node: from, pid: header.pid, stream };
-                on.spawn(node.carry(to_carry, Some(first)))
+                self.spawn_relay(direction, node.carry(to_carry, Some(first)))
             }
         };
     }
@@ -135,7 +135,7 @@ impl Node {
     pub(crate) fn expect_heir(self: &Arc<Node>, object: u64, from: NodeId, heir: succession::Heir) {
         if self.homes.heirs.pass(object, from, heir) {
             let node = self.clone();
-            self.runtime.spawn(async move {
+            self.spawn_relay(Direction::Write, async move {
                 tokio::time::sleep(CLAIMED_WITHIN).await;
                 node.homes.heirs.give_up(object, heir);
             });
@@ -144,11 +144,11 @@ impl Node {
 
     /// Holder: the process lives here, its bytes may flow.
     pub(crate) fn start_relay(self: &Arc<Node>, pid: Pid, pending: PendingRelay) {
-        let (node, on) = (self.clone(), self.carriers(pending.direction));
-        match pending.direction {
-            Direction::Read => on.spawn(node.relay_reading(pid, pending)),
-            Direction::Write => on.spawn(node.relay_writing(pid, pending)),
-            Direction::Both => on.spawn(node.relay_both(pid, pending, None)),
+        let (node, direction) = (self.clone(), pending.direction);
+        match direction {
+            Direction::Read => self.spawn_relay(direction, node.relay_reading(pid, pending)),
+            Direction::Write => self.spawn_relay(direction, node.relay_writing(pid, pending)),
+            Direction::Both => self.spawn_relay(direction, node.relay_both(pid, pending, None)),
         };
     }
 
@@ -208,7 +208,9 @@ impl Node {
         send_pipe(&edges, pipe.clone(), stream, orders, relay, move |way, orders, relay| {
             let outlet = Outlet { pipe, end, relay };
             match way {
-                Some(way) => drop(tokio::spawn(self.take_way(way, outlet, orders))),
+                Some(way) => {
+                    self.spawn_relay(Direction::Write, self.clone().take_way(way, outlet, orders))
+                }
                 None => outlet.close(),
             }
         });
@@ -288,9 +290,13 @@ impl Node {
         });
     }
 
-    /// Where a relay runs. That of a socket may block when it closes it, or what comes with its bytes.
-    fn carriers(&self, direction: Direction) -> &Handle {
-        if direction == Direction::Both { &self.runtime } else { self.relay_threads.handle() }
+    /// Runs a task where a relay does. That of a socket may block when it closes it, or what comes with its bytes.
+    fn spawn_relay(&self, direction: Direction, task: impl Future<Output = ()> + Send + 'static) {
+        let task: Boxed<'static, ()> = Box::pin(task);
+        match direction {
+            Direction::Both => drop(self.runtime.0.spawn(task)),
+            Direction::Read | Direction::Write => self.homes.pumps.spawner().spawn(task).detach(),
+        }
     }
 }
 

@@ -9,15 +9,17 @@
 use crate::node::lock;
 use crate::remote::home::watch::follow;
 use dunix_linux::Result;
+use dunix_transport::pipe_thread::Spawner;
 use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
-use tokio::runtime::Handle;
 
 #[derive(Debug)]
 pub(crate) struct Edges {
     set: OwnedFd,
+    /// Wakes the pumps, and runs them.
+    pub(super) thread: Spawner,
     /// By the numbers of descriptors, as many as a daemon may have. `None`: it has an edge.
     wakers: Mutex<Vec<Option<Waker>>>,
 }
@@ -28,20 +30,18 @@ pub(super) struct Watched {
     fd: Arc<OwnedFd>,
 }
 
-/// Dropped with its runtime, it lets go of the pumps that sleep.
+/// Dropped with its thread, it lets go of the pumps that sleep.
 struct Watcher(Arc<Edges>);
 
 impl Edges {
-    pub(crate) fn new() -> Result<Arc<Edges>> {
-        Ok(Arc::new(Edges { set: epoll::create(CreateFlags::CLOEXEC)?, wakers: Mutex::default() }))
-    }
-
-    /// Has a runtime wake who waits, as long as it lives.
-    pub(crate) fn serve_on(self: &Arc<Edges>, runtime: &Handle) -> Result<()> {
-        let set = rustix::io::fcntl_dupfd_cloexec(&self.set, 0)?;
-        let watcher = Watcher(self.clone());
-        runtime.spawn(follow(set, move |numbers| watcher.wake(numbers)));
-        Ok(())
+    /// Makes a set, and has a thread wake who waits, as long as it lives.
+    pub(crate) fn serve_on(thread: Spawner) -> Result<Arc<Edges>> {
+        let set = epoll::create(CreateFlags::CLOEXEC)?;
+        let followed = rustix::io::fcntl_dupfd_cloexec(&set, 0)?;
+        let edges = Arc::new(Edges { set, thread, wakers: Mutex::default() });
+        let watcher = Watcher(edges.clone());
+        edges.thread.spawn(follow(followed, move |numbers| watcher.wake(numbers))).detach();
+        Ok(edges)
     }
 
     /// Adds a descriptor, [armed](Watched::arm).

@@ -137,6 +137,7 @@ impl PipeEnd {
 mod tests {
     use super::*;
     use crate::remote::home::objects::reopen;
+    use dunix_transport::pipe_thread::PipeThread;
     use rustix::fs::OFlags;
     use rustix::pipe::{PipeFlags, pipe_with};
     use std::os::fd::AsFd;
@@ -148,8 +149,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_writer_that_has_waited_for_room_hears_that_its_reader_leaves() {
-        let edges = Edges::new().unwrap();
-        edges.serve_on(&tokio::runtime::Handle::current()).unwrap();
+        let thread = PipeThread::start("relays").unwrap();
+        let edges = Edges::serve_on(thread.spawner().clone()).unwrap();
         let (read, write) = pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK).unwrap();
         while rustix::io::write(&write, &[0; PIPE_BUF]).is_ok() {}
         let mut end = PipeEnd::new(&edges, write.into(), EventFlags::empty()).unwrap();
@@ -167,8 +168,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_reader_sleeps_again_when_a_pipe_that_had_hung_up_has_a_new_writer() {
-        let edges = Edges::new().unwrap();
-        edges.serve_on(&tokio::runtime::Handle::current()).unwrap();
+        let thread = PipeThread::start("relays").unwrap();
+        let edges = Edges::serve_on(thread.spawner().clone()).unwrap();
         let read = Arc::new(pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK).unwrap().0);
         // Twice, as a relay that is redirected.
         for _ in 0..2 {

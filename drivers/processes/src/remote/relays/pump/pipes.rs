@@ -1,4 +1,4 @@
-//! The two pumps of a pipe. They are [`Dormant`] while nothing flows, on the runtime of who has started them.
+//! The two pumps of a pipe. They are [`Dormant`] while nothing flows, and run on the thread of their [`Edges`].
 
 use super::pipe_end::PipeEnd;
 use super::{Edges, Sending, Sent, Source, send_from};
@@ -30,7 +30,7 @@ pub(crate) fn send_pipe(
         return ended(None, orders, relay);
     };
     let sending = Sending { source: Source::Pipe(local, Gathering::default(), None), stream };
-    dormant::spawn(Outflow { sending, answer, orders, relay, ended });
+    dormant::spawn_on(edges.thread.clone(), Outflow { sending, answer, orders, relay, ended });
 }
 
 /// Begins to carry a stream's bytes into a pipe, until either side has `ended`.
@@ -42,7 +42,7 @@ pub(crate) fn receive_into(
 ) {
     let Ok(local) = PipeEnd::new(edges, pipe, EventFlags::empty()) else { return ended() };
     stream.admit();
-    dormant::spawn(Inflow { local, stream, ended });
+    dormant::spawn_on(edges.thread.clone(), Inflow { local, stream, ended });
 }
 
 struct Outflow<F> {
@@ -137,6 +137,7 @@ mod tests {
     use crate::remote::relays::relay::StandsFor;
     use dunix_ids::NodeId;
     use dunix_transport::MeshStream;
+    use dunix_transport::pipe_thread::PipeThread;
     use dunix_wire::Topic;
     use rustix::pipe::{PipeFlags, pipe_with};
     use std::time::Duration;
@@ -146,15 +147,14 @@ mod tests {
     const PATIENCE: Duration = Duration::from_secs(10);
 
     /// The ends of a relayed pipe, its relay, and what is dropped when that has ended.
-    fn relayed() -> ([OwnedFd; 2], Arc<Relay>, oneshot::Receiver<()>) {
+    fn relayed(thread: &PipeThread) -> ([OwnedFd; 2], Arc<Relay>, oneshot::Receiver<()>) {
         let pipe = || pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK).unwrap();
         let ((source, write), (read, sink)) = (pipe(), pipe());
         let [near, far] = MeshStream::pair(NodeId(1), Topic::Processes);
         let (relay, orders) = Relay::new((0, 0), None, StandsFor::Itself);
         let (relay, (lasts, ended)) = (Arc::new(relay), oneshot::channel());
         let stream = (near.split().0, None);
-        let edges = Edges::new().unwrap();
-        edges.serve_on(&tokio::runtime::Handle::current()).unwrap();
+        let edges = Edges::serve_on(thread.spawner().clone()).unwrap();
         send_pipe(&edges, source.into(), stream, orders, relay.clone(), move |_, _, _| drop(lasts));
         receive_into(&edges, sink.into(), far.split().1, || {});
         ([read, write], relay, ended)
@@ -168,7 +168,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_pump_halts_anew_before_it_has_gone_on() {
-        let (_ends, relay, _) = relayed();
+        let thread = PipeThread::start("relays").unwrap();
+        let (_ends, relay, _) = relayed(&thread);
         for _ in 0..2 {
             assert!(relay.halt().await.is_some());
         }
@@ -177,15 +178,15 @@ mod tests {
     #[tokio::test]
     async fn idle_pumps_have_no_tasks_and_hear_of_orders_and_ends() {
         for closed in 0..2 {
-            let (ends, relay, ended) = relayed();
+            let thread = PipeThread::start("relays").unwrap();
+            let (ends, relay, ended) = relayed(&thread);
             for (text, held) in [("x", 1), ("", 1), ("y", 2)] {
                 rustix::io::write(&ends[1], text.as_bytes()).unwrap();
                 assert!(timeout(PATIENCE, relay.drain()).await.is_ok());
                 assert_eq!(rustix::io::ioctl_fionread(&ends[0]), Ok(held));
-                let tasks = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
                 let asleep = async {
-                    // Each round has made a set of pipes, whose watcher stays.
-                    while tasks() > closed + 1 {
+                    // The watcher of the set stays.
+                    while thread.tasks() > 1 {
                         tokio::task::yield_now().await;
                     }
                 };
