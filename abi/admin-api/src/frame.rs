@@ -94,6 +94,8 @@ pub enum ClientFrame {
     ImageEnd,
     /// The image that came is where it is to be, and survives a crash.
     ImageDurable,
+    /// The client has become a job in the background of its terminal, or in the foreground again. So are all that have the program's terminal.
+    Background(bool),
 }
 
 /// From the server.

@@ -220,6 +220,11 @@ impl Terminals {
         self.shared.view(session)
     }
 
+    /// Has all groups of `session` be in the background, as its user's job is, or ends that.
+    pub fn set_background(&self, session: Pid, is_in_background: bool) {
+        self.shared.set_background(session, is_in_background);
+    }
+
     /// Handles that the leader of `session` exited.
     pub fn leader_exited(&self, session: Pid) {
         self.shared.leader_exited(session);

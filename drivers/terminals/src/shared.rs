@@ -115,6 +115,10 @@ impl Shared {
         self.step(|control, effects| control.handle_tostop(terminal, tostop, effects));
     }
 
+    pub(crate) fn set_background(&self, session: Pid, is: bool) {
+        self.step(|control, effects| control.handle_background(session, is, effects));
+    }
+
     pub(crate) fn leader_exited(&self, session: Pid) {
         self.step(|control, effects| control.handle_leader_exit(session, effects));
     }

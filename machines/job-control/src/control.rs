@@ -61,7 +61,7 @@ impl JobControl {
             Request::Foreground { master } => {
                 // A pty without a session has no foreground group: Linux answers 0 at the master.
                 let held = self.readable_by(caller, terminal, master)?;
-                Ok(held.map_or(0, |held| held.foreground.get()))
+                Ok(held.map_or(0, |held| held.view(terminal).foreground.get()))
             }
             Request::SetForeground { group, session } => {
                 self.set_foreground(caller, terminal, group, session, effects)
@@ -114,6 +114,7 @@ impl JobControl {
             session: caller.session,
             serial: self.serial_last,
             foreground: caller.group,
+            is_in_background: false,
             tostop,
         };
         self.terminals.insert(terminal, held);

@@ -71,7 +71,7 @@ pub struct View {
     pub terminal: TerminalId,
     /// Numbers the session's hold on it: never used again, as a [`TerminalId`] is.
     pub serial: u64,
-    /// Its foreground process group.
+    /// Its foreground process group; that of process 1 while [all of the session are in the background](JobControl::handle_background).
     pub foreground: Pid,
     /// `TOSTOP` is set: background writes stop too.
     pub tostop: bool,
@@ -158,12 +158,14 @@ struct Controlling {
     session: Pid,
     serial: u64,
     foreground: Pid,
+    is_in_background: bool,
     tostop: bool,
 }
 
 impl Controlling {
     fn view(&self, terminal: TerminalId) -> View {
-        let Self { serial, foreground, tostop, .. } = *self;
+        let Self { serial, tostop, .. } = *self;
+        let foreground = if self.is_in_background { Pid::INIT } else { self.foreground };
         View { terminal, serial, foreground, tostop }
     }
 }

@@ -49,6 +49,22 @@ impl JobControl {
         }
     }
 
+    /// Handles that a session's terminal stands for another one, at which it has become a job in the background, or in the foreground again.
+    /// Meanwhile none of its groups may read or change it; the line's signals go to the one that could.
+    pub fn handle_background(
+        &mut self,
+        session: Pid,
+        is_in_background: bool,
+        effects: &mut Vec<Effect>,
+    ) {
+        if let Some(terminal) = self.sessions.get(&session).copied()
+            && let Some(held) = self.terminals.get_mut(&terminal)
+        {
+            held.is_in_background = is_in_background;
+            self.publish(terminal, effects);
+        }
+    }
+
     /// Handles that a session's leader exited: the foreground group gets SIGHUP and the terminal
     /// is free.
     pub fn handle_leader_exit(&mut self, session: Pid, effects: &mut Vec<Effect>) {

@@ -55,6 +55,23 @@ fn refused(control: &mut JobControl, caller: Caller, request: Request) -> Refusa
     refusal
 }
 
+/// The terminal of `dunix run`, after `bg` and `fg` in its caller's shell.
+#[test]
+fn a_whole_session_goes_into_the_background() {
+    let (mut control, shell) = shell();
+    ask(&mut control, shell, set_foreground(20));
+    for (is_in_background, foreground) in [(true, Pid::INIT), (false, pid(20))] {
+        let mut effects = Vec::new();
+        control.handle_background(pid(10), is_in_background, &mut effects);
+        control.handle_line_signal(T, SIGINT, &mut effects);
+        let view = Some(View { terminal: T, serial: 1, foreground, tostop: false });
+        let signal = Effect::SignalGroup { group: pid(20), signal: SIGINT };
+        assert_eq!(effects, [Effect::Publish { session: pid(10), view }, signal]);
+        let asked = Request::Foreground { master: false };
+        assert_eq!(control.handle_request(shell, T, asked, &mut effects), Ok(foreground.get()));
+    }
+}
+
 /// tcsetpgrp(3): the shell hands the terminal to a job and takes it back.
 #[test]
 fn a_shell_moves_the_foreground() {

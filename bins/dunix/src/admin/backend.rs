@@ -156,6 +156,8 @@ pub trait RunControl: Send + Sync {
     fn signal(&self, signal: u8);
     /// Sets the terminal's size (`TIOCSWINSZ`).
     fn resize(&self, size: TerminalSize);
+    /// As [`ClientFrame::Background`](dunix_admin_api::ClientFrame::Background).
+    fn set_background(&self, is_in_background: bool);
     /// The client is gone before the program ended: hangs up, as a terminal does (SIGHUP and
     /// SIGCONT to the group).
     fn hang_up(&self);

@@ -235,7 +235,7 @@ impl Session {
                 () = self.wait_for_outputs() => {}
                 frame = input.next::<ClientFrame>() => match frame? {
                     // Its group's number may be another's by now.
-                    Some(ClientFrame::Signal(_)) => {}
+                    Some(ClientFrame::Signal(_) | ClientFrame::Background(_)) => {}
                     Some(frame) => self.handle_frame(frame)?,
                     None => return Ok(()),
                 },
@@ -293,6 +293,7 @@ impl Session {
                 }
             }
             ClientFrame::Resize(size) => self.running.control.resize(size),
+            ClientFrame::Background(is) => self.running.control.set_background(is),
             ClientFrame::Signal(signal @ 1..=64) => self.running.control.signal(signal),
             ClientFrame::Signal(_)
             | ClientFrame::Open { .. }

@@ -210,6 +210,7 @@ impl Backend {
                 pid,
                 uid,
                 terminal,
+                terminals: self.terminals.clone(),
                 processes: self.processes.clone(),
                 runtime: tokio::runtime::Handle::current(),
             }),
@@ -296,6 +297,7 @@ struct Control {
     /// Who has started it.
     uid: u32,
     terminal: Option<Terminal>,
+    terminals: Arc<NodeTerminals>,
     processes: Processes,
     runtime: tokio::runtime::Handle,
 }
@@ -316,6 +318,12 @@ impl RunControl for Control {
         if let Some(Terminal { master, .. }) = &self.terminal {
             // A terminal that is hung up has no size.
             let _ = tcsetwinsize(master, winsize(size));
+        }
+    }
+
+    fn set_background(&self, is_in_background: bool) {
+        if self.terminal.is_some() {
+            self.terminals.set_background(self.pid, is_in_background);
         }
     }
 

@@ -189,6 +189,11 @@ impl NodeTerminals {
         }
     }
 
+    /// As [`Terminals::set_background`].
+    pub(super) fn set_background(&self, session: Pid, is_in_background: bool) {
+        self.terminals.set_background(session, is_in_background);
+    }
+
     /// The leader of a session has ended.
     pub(super) fn handle_leader_end(&self, session: Pid) {
         self.terminals.leader_exited(session);

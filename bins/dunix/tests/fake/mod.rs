@@ -478,6 +478,9 @@ impl RunControl for Control {
         }
     }
 
+    /// Its terminal is the host's, which knows of no such thing.
+    fn set_background(&self, _: bool) {}
+
     fn hang_up(&self) {
         self.hang_ups.fetch_add(1, Ordering::SeqCst);
         self.signal(1);

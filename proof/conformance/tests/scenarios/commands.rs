@@ -24,6 +24,10 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("errors_are_led_away_from_a_terminal", errors_are_led_away_from_a_terminal),
     Scenario::new("what_is_restored_is_a_job_too", what_is_restored_is_a_job_too),
     Scenario::new("a_run_is_a_job_of_the_caller_s_shell", a_run_is_a_job_of_the_caller_s_shell),
+    Scenario::new(
+        "a_run_in_the_background_keeps_off_the_terminal",
+        a_run_in_the_background_keeps_off_the_terminal,
+    ),
     Scenario::new("run_relays_input", run_relays_input),
     Scenario::new("locked_inputs_of_runs_stall_no_node", locked_inputs_of_runs_stall_no_node),
     Scenario::new("unknown_node_is_named", unknown_node_is_named),
@@ -446,11 +450,12 @@ SHELL = r"""set -m; modes=$(stty -g)
 "$@"; echo stopped $?; test $modes = $(stty -g) && echo restored
 bg >/dev/null; read line; echo shell has $line; fg >/dev/null; echo ended $?"""
 PROGRAM = """
-import os, sys; from signal import *
+import os, sys, time; from signal import *
 tidies = sys.argv[1].encode()
 pthread_sigmask(SIG_BLOCK, [SIGCONT, SIGTSTP] if tidies else [SIGCONT]), print('ready')
 if tidies: sigwait([SIGTSTP]), os.write(1, tidies), os.kill(0, SIGSTOP)
 sigwait([SIGCONT]), print('goes on')
+while os.tcgetpgrp(0) != os.getpgrp(): time.sleep(.01)
 sys.exit(int(input()))"""
 def wait_for(text, shown=b''):
     while not shown.endswith(text.encode()): shown += os.read(master, 1)
@@ -462,6 +467,31 @@ for node, tidies in ('n1', ''), ('n2', ''), ('n1', 'tidy'), ('n2', 'tidy'):
     for key, text in ('', 'ready'), ('\x1a', tidies), ('', 'stopped 148\r\nrestored'), ('', 'goes on'), ('x\r', 'shell has x'), ('7\r', 'ended 7'):
         os.write(master, key.encode()), wait_for(text)
     assert os.wait()[1] == 0
+"#;
+    expect(&in_caller_s_python(lab, SCRIPT)?, 0, "")
+}
+
+/// After `bg` a program that reads or sets its terminal is stopped, and its job with it; `fg` lets it do so.
+fn a_run_in_the_background_keeps_off_the_terminal(lab: &Lab) -> Verdict {
+    const SCRIPT: &str = r#"
+import os, pty, signal, sys
+SHELL = 'set -m; "$@"; bg >/dev/null; wait %1; echo stopped $?; fg >/dev/null; echo ended $?'
+PROGRAM = """
+import sys, termios; from signal import *
+pthread_sigmask(SIG_BLOCK, [SIGCONT]), print('ready'), sigwait([SIGCONT])
+if sys.argv[1] == 'sets': termios.tcsetattr(0, termios.TCSANOW, termios.tcgetattr(0))
+sys.exit(int(input()))"""
+def wait_for(text, shown=b''):
+    while not shown.endswith(text.encode()): shown += os.read(master, 1)
+for stop in signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU: signal.signal(stop, signal.SIG_DFL)
+for node in 'n1', 'n2':
+    for does in 'reads', 'sets':
+        shell, master = pty.fork()
+        if shell == 0:
+            os.execlp('bash', 'bash', '-c', SHELL, '-', *sys.argv[1:], 'run', '--node', node, 'python3', '-c', PROGRAM, does)
+        for key, text in ('', 'ready'), ('\x1a', f'stopped {128 + signal.SIGTTOU}'), ('7\r', 'ended 7'):
+            os.write(master, key.encode()), wait_for(text)
+        assert os.wait()[1] == 0
 "#;
     expect(&in_caller_s_python(lab, SCRIPT)?, 0, "")
 }

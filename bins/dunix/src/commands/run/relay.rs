@@ -188,7 +188,7 @@ impl Relay {
         let is_users = terminal::take_suspend_key() || signal != SIGSTOP;
         let Some(raw_mode) = self.raw_mode.as_ref().filter(|_| is_users) else { return Ok(()) };
         self.writer(Stream::STDOUT)?.flush().await;
-        raw_mode.suspend();
+        self.send(ClientFrame::Background(raw_mode.suspend(signal))).await;
         self.send(ClientFrame::Resize(terminal::size())).await;
         self.send(ClientFrame::Signal(SIGCONT)).await;
         Ok(())

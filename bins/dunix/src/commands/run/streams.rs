@@ -141,6 +141,7 @@ pub(super) fn start_reader(
                 thread::sleep(FOREGROUND_PAUSE);
             }
             if is_standard && terminal::resume() {
+                let _ = outgoing.blocking_send(ClientFrame::Background(false));
                 let _ = outgoing.blocking_send(ClientFrame::Resize(terminal::size()));
             }
             let room = room.min(buffer.len());

@@ -9,19 +9,24 @@ use rustix::{
     process::{Signal, getpgrp, getsid, kill_current_process_group},
     stdio::{stdin, stdout},
     termios::{
-        LocalModes, OptionalActions, SpecialCodeIndex, Termios, isatty, tcgetattr, tcgetpgrp,
-        tcgetwinsize, tcsetattr,
+        LocalModes, OptionalActions, SpecialCodeIndex, Termios, isatty, tcdrain, tcgetattr,
+        tcgetpgrp, tcgetwinsize, tcsetattr,
     },
 };
 use std::sync::{Mutex, MutexGuard, Once, PoisonError};
 use std::time::{Duration, Instant};
 
 const SIZE_DEFAULT: TerminalSize = TerminalSize { rows: 24, cols: 80 };
-/// A stop that comes later is no answer to ^Z.
+/// A stop that comes later is no answer to ^Z, nor to what was tried in the background.
 const STOPS_WITHIN: Duration = Duration::from_secs(5);
 
-static STATE: Mutex<State> =
-    Mutex::new(State { saved: None, is_lent: false, has_interrupt: false, suspend_key: None });
+static STATE: Mutex<State> = Mutex::new(State {
+    saved: None,
+    is_lent: false,
+    resumed: None,
+    has_interrupt: false,
+    suspend_key: None,
+});
 static PANIC_HOOK: Once = Once::new();
 
 struct State {
@@ -29,6 +34,8 @@ struct State {
     saved: Option<Termios>,
     /// The caller's shell has it for a while, after a suspension.
     is_lent: bool,
+    /// When it has last come back from there.
+    resumed: Option<Instant>,
     /// ^C has been typed while it was raw.
     has_interrupt: bool,
     /// When ^Z was, last.
@@ -85,14 +92,26 @@ impl RawMode {
         RawMode(())
     }
 
-    /// Gives the terminal back and stops the caller's job, as ^Z would have. Returns when that goes on; at once if no shell could see to that.
-    pub(super) fn suspend(&self) {
+    /// Stops the caller's job, as the program was by `signal`. Returns when that goes on, at once if no shell could see to that; says whether the
+    /// program is to be in the background.
+    pub(super) fn suspend(&self, signal: u8) -> bool {
         let mut state = state();
+        let is_recent = |then: Instant| then.elapsed() < STOPS_WITHIN;
+        let was_in_background = state.is_lent || state.resumed.is_some_and(is_recent);
+        let is_of_access =
+            [Signal::TTIN, Signal::TTOU].map(Signal::as_raw).contains(&signal.into());
+        if is_of_access && was_in_background {
+            drop(state);
+            // The kernel stops the job for this until it is in the foreground, unless nobody could continue it (termios(3)).
+            let _ = tcdrain(stdin());
+            resume();
+            return false;
+        }
         state.restore();
         let _ = kill_current_process_group(Signal::TSTP);
         state.is_lent = true;
         drop(state);
-        resume();
+        !resume()
     }
 }
 
@@ -108,6 +127,7 @@ pub(super) fn resume() -> bool {
     let resumes = state.is_lent && is_foreground();
     if resumes {
         state.make_raw();
+        state.resumed = Some(Instant::now());
     }
     resumes
 }
