@@ -1,7 +1,7 @@
 //! Frames and their encoding.
 
 use crate::{
-    AdminError, CheckpointOutcome, CheckpointRequest, Event, ExitStatus, Explanation,
+    AbsentNode, AdminError, CheckpointOutcome, CheckpointRequest, Event, ExitStatus, Explanation,
     FRAME_BYTES_MAX, KillTarget, LimitInfo, LimitRequest, LogPart, MoveOutcome, MoveRequest,
     NodeInfo, ProcessInfo, QuotaInfo, QuotaRequest, RestoreRequest, RunRequest, Stream,
     TerminalSize, User, VolumeInfo, VolumeRequest, VolumeSource,
@@ -69,6 +69,8 @@ pub enum Request {
     },
     /// The connection whose descriptor follows is of this user of the machine, and is to be served with his rights. Only root can say so.
     Introduce(User),
+    /// The nodes that have gone.
+    AbsentNodes,
 }
 
 /// From the client.
@@ -149,6 +151,7 @@ pub enum ServerFrame {
     Warning(String),
     /// A [job](crate::RunRequest::is_job) has been stopped by this signal; what it wrote to its terminal has come before.
     Stopped(u8),
+    AbsentNodes(Vec<AbsentNode>),
 }
 
 /// Why bytes are no frame, or a frame cannot be bytes.

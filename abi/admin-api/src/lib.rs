@@ -46,7 +46,8 @@ pub use event::{Event, EventKind};
 pub use frame::{ClientFrame, FrameError, Request, ServerFrame, decode, encode};
 pub use limit::{LimitInfo, LimitRequest};
 pub use list::{
-    DescriptorInfo, Explanation, NodeInfo, NodeState, ProcessInfo, ProcessState, Traffic,
+    AbsentNode, DescriptorInfo, Explanation, NodeInfo, NodeState, ProcessInfo, ProcessState,
+    Traffic,
 };
 pub use log::{LOG_BYTES_MAX, LogPart};
 pub use moving::{MoveOutcome, MoveRefused, MoveRequest, Moved};

@@ -52,6 +52,17 @@ impl NodeInfo {
     }
 }
 
+/// A node that the answering one has known, and whose member has not come back.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct AbsentNode {
+    pub id: NodeId,
+    pub name: String,
+    /// The last that it had on the fabric's link.
+    pub address: String,
+    /// When it ended or was given up, milliseconds since 1970.
+    pub since_unix_ms: u64,
+}
+
 /// Bytes that a node's daemon has exchanged with its peers.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Traffic {

@@ -358,8 +358,12 @@ pub struct TopArgs {
 Examples:
   dunix nodes              state, CPUs, load, memory and traffic of every node
   dunix nodes --watch=1
+  dunix nodes --absent     which have ended, crashed or were cut off, and when
   dunix nodes --json")]
 pub struct NodesArgs {
+    /// List those that have gone since the answering node has started, and have not come back
+    #[arg(long)]
+    pub absent: bool,
     #[command(flatten)]
     pub list: ListArgs,
 }

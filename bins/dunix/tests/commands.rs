@@ -70,10 +70,25 @@ fn nodes_are_in_order() {
 }
 
 #[test]
+fn nodes_that_have_gone_are_named() {
+    let fabric = Fabric::start("absent");
+    assert_eq!(stderr(&fabric.output(&["nodes"])), "dunix: n4 has gone: dunix nodes --absent\n");
+    let text = stdout(&fabric.output(&["nodes", "--absent"]));
+    let words: Vec<&str> = text.split_whitespace().collect();
+    assert!(matches!(words[..], ["NODE", "GONE", "ADDRESS", "n4", _, "192.0.2.4"]), "{text}");
+}
+
+#[test]
 fn watched_lists_come_again() {
     let (fabric, known) = (Fabric::start("watch"), KNOWN.to_string());
-    let lists: [&[&str]; 6] =
-        [&["ps"], &["nodes"], &["explain", &known], &["limit"], &["quota"], &["volume", "ls"]];
+    let lists: [&[&str]; 6] = [
+        &["ps"],
+        &["nodes", "--absent"],
+        &["explain", &known],
+        &["limit"],
+        &["quota"],
+        &["volume", "ls"],
+    ];
     // An empty line parts tables; JSON is a value a line.
     let forms: [(&[&str], &str); 2] = [(&[], "\n"), (&["--json"], "")];
     for list in lists {

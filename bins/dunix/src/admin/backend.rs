@@ -1,10 +1,10 @@
 //! What a node's daemon offers to the admin socket.
 
 use dunix_admin_api::{
-    AdminError, CheckpointOutcome, CheckpointRequest, Direction, Event, ExitStatus, Explanation,
-    KillTarget, LimitInfo, LimitRequest, LogPart, MoveOutcome, MoveRequest, NodeInfo, ProcessInfo,
-    QuotaInfo, QuotaRequest, RestoreRequest, RunRequest, Stream, TerminalSize, VolumeInfo,
-    VolumeRequest, VolumeSource,
+    AbsentNode, AdminError, CheckpointOutcome, CheckpointRequest, Direction, Event, ExitStatus,
+    Explanation, KillTarget, LimitInfo, LimitRequest, LogPart, MoveOutcome, MoveRequest, NodeInfo,
+    ProcessInfo, QuotaInfo, QuotaRequest, RestoreRequest, RunRequest, Stream, TerminalSize,
+    VolumeInfo, VolumeRequest, VolumeSource,
 };
 use dunix_ids::{NodeId, Pid};
 use dunix_transport::pipe_thread::Spawner;
@@ -24,6 +24,8 @@ pub trait AdminBackend: Send + Sync + 'static {
     }
     /// Lists every node, in any order.
     fn nodes(&self) -> impl Future<Output = Result<Vec<NodeInfo>, AdminError>> + Send;
+    /// Lists those that have gone, in any order.
+    fn absent_nodes(&self) -> Vec<AbsentNode>;
     /// Lists every process, in any order. A node that does not answer is left out.
     fn processes(&self) -> impl Future<Output = Result<Vec<ProcessInfo>, AdminError>> + Send;
     /// Tells all that is known of a process.

@@ -6,9 +6,9 @@ use super::{
     frames::{FrameReader, write_frame},
 };
 use dunix_admin_api::{
-    AdminError, ClientFrame, Event, Explanation, KillTarget, LimitInfo, LimitRequest, LogPart,
-    MoveOutcome, MoveRequest, NodeInfo, ProcessInfo, QuotaInfo, QuotaRequest, Request, ServerFrame,
-    User, VERSION, VolumeInfo, VolumeRequest, VolumeSource,
+    AbsentNode, AdminError, ClientFrame, Event, Explanation, KillTarget, LimitInfo, LimitRequest,
+    LogPart, MoveOutcome, MoveRequest, NodeInfo, ProcessInfo, QuotaInfo, QuotaRequest, Request,
+    ServerFrame, User, VERSION, VolumeInfo, VolumeRequest, VolumeSource,
 };
 use dunix_ids::{NodeId, Pid};
 use std::{io, os::fd::BorrowedFd, path::Path, time::Duration};
@@ -157,6 +157,15 @@ pub async fn ready(fabric: &Fabric) -> Result<(), ClientError> {
 /// Lists the nodes by number.
 pub async fn nodes(fabric: &Fabric) -> Result<Vec<NodeInfo>, ClientError> {
     list_nodes(fabric, Request::Nodes, ANSWER_SECONDS_MAX).await
+}
+
+/// Lists the nodes that have gone, by number.
+pub async fn absent_nodes(fabric: &Fabric) -> Result<Vec<AbsentNode>, ClientError> {
+    let connection = Connection::open(fabric, Request::AbsentNodes).await?;
+    let take = |frame| if let ServerFrame::AbsentNodes(list) = frame { Some(list) } else { None };
+    let mut nodes = connection.collect(take).await?;
+    nodes.sort_by_key(|node| node.id.member());
+    Ok(nodes)
 }
 
 /// Tells a node that it is about to be ended, with the programs that run there. Lists the nodes that wait for it to come back.

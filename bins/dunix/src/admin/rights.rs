@@ -2,9 +2,10 @@
 
 use super::{AdminBackend, ImagePart, Running, server::CONNECTIONS_MAX};
 use dunix_admin_api::{
-    AdminError, CheckpointOutcome, CheckpointRequest, ErrorKind, Event, Explanation, KillTarget,
-    LimitInfo, LimitRequest, LogPart, MoveOutcome, MoveRequest, NodeInfo, ProcessInfo, QuotaInfo,
-    QuotaRequest, RestoreRequest, RunRequest, User, VolumeInfo, VolumeRequest, VolumeSource,
+    AbsentNode, AdminError, CheckpointOutcome, CheckpointRequest, ErrorKind, Event, Explanation,
+    KillTarget, LimitInfo, LimitRequest, LogPart, MoveOutcome, MoveRequest, NodeInfo, ProcessInfo,
+    QuotaInfo, QuotaRequest, RestoreRequest, RunRequest, User, VolumeInfo, VolumeRequest,
+    VolumeSource,
 };
 use dunix_ids::{NodeId, Pid};
 use dunix_limits::shares::Shares;
@@ -90,6 +91,10 @@ impl<B: AdminBackend> AdminBackend for ForUser<B> {
 
     async fn nodes(&self) -> Result<Vec<NodeInfo>, AdminError> {
         self.backend.nodes().await
+    }
+
+    fn absent_nodes(&self) -> Vec<AbsentNode> {
+        self.backend.absent_nodes()
     }
 
     async fn processes(&self) -> Result<Vec<ProcessInfo>, AdminError> {

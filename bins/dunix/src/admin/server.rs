@@ -237,6 +237,7 @@ async fn answer<B: AdminBackend>(
         let frames = match request {
             Request::Ready => backend.ready().await.map(|()| Vec::new()),
             Request::Nodes => backend.nodes().await.map(|list| in_frames(list, ServerFrame::Nodes)),
+            Request::AbsentNodes => Ok(in_frames(backend.absent_nodes(), ServerFrame::AbsentNodes)),
             Request::Processes => {
                 backend.processes().await.map(|list| in_frames(list, ServerFrame::Processes))
             }

@@ -8,22 +8,42 @@ use crate::{
     admin::{client, discovery::Fabric},
     cli::NodesArgs,
 };
-use dunix_admin_api::{NodeInfo, NodeState};
+use dunix_admin_api::{AbsentNode, NodeInfo, NodeState};
 
 /// Lists the nodes.
 pub async fn run(fabric: &Fabric, args: &NodesArgs) -> Result<(), Failure> {
     table::show(&args.list, || async {
-        let nodes = client::nodes(fabric).await?;
-        let mut out = Vec::new();
-        if args.list.json {
-            serde_json::to_writer(&mut out, &nodes).map_err(std::io::Error::from)?;
-            out.push(b'\n');
-        } else {
-            table::print(&lay_out(&nodes), &mut out)?;
+        if args.absent {
+            return table::text(&args.list, &client::absent_nodes(fabric).await?, lay_out_absent);
+        }
+        let (nodes, mut absent) =
+            tokio::try_join!(client::nodes(fabric), client::absent_nodes(fabric))?;
+        let mut out = table::text(&args.list, &nodes, lay_out)?;
+        // A founder that rests is in both lists.
+        absent.retain(|gone| nodes.iter().all(|node| node.id.member() != gone.id.member()));
+        if !absent.is_empty() && !args.list.json {
+            let note = format!("dunix: {} gone: dunix nodes --absent", subject(&absent));
+            table::warn(&args.list, &note, &mut out);
         }
         Ok(out)
     })
     .await
+}
+
+fn subject(absent: &[AbsentNode]) -> String {
+    match absent {
+        [one] => format!("{} has", table::printable(&one.name)),
+        many => format!("{} nodes have", many.len()),
+    }
+}
+
+fn lay_out_absent(nodes: &[AbsentNode]) -> Table {
+    let mut table =
+        Table::new(&[("NODE", Align::Left), ("GONE", Align::Right), ("ADDRESS", Align::Left)]);
+    for node in nodes {
+        table.push(vec![node.name.clone(), table::age(node.since_unix_ms), node.address.clone()]);
+    }
+    table
 }
 
 fn lay_out(nodes: &[NodeInfo]) -> Table {

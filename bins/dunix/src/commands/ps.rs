@@ -44,12 +44,8 @@ pub async fn run(fabric: &Fabric, args: &PsArgs) -> Result<(), Failure> {
         }
         for node in nodes.iter().filter(|node| node.state == NodeState::Suspect) {
             let name = table::printable(&node.name);
-            let warning = format!("dunix: {name} does not answer; its processes are not listed\n");
-            // The screen is cleared for each list.
-            match args.list.watch.is_some() && !args.list.json {
-                true => out.extend(warning.bytes()),
-                false => say!("{}", warning.trim_end()),
-            }
+            let warning = format!("dunix: {name} does not answer; its processes are not listed");
+            table::warn(&args.list, &warning, &mut out);
         }
         Ok(out)
     })

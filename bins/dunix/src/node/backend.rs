@@ -13,10 +13,11 @@ use super::{
 };
 use crate::admin::{AdminBackend, ImagePart, RunControl, Running, modes};
 use dunix_admin_api::{
-    AdminError, CheckpointOutcome, CheckpointRequest, Direction, ErrorKind, Event, ExitStatus,
-    Explanation, KillTarget, LimitInfo, LimitRequest, LogPart, MoveOutcome, MoveRequest,
-    NodeConfig, NodeInfo, Placement, ProcessInfo, QuotaInfo, QuotaRequest, RestoreRequest,
-    RunRequest, TerminalRequest, TerminalSize, User, VolumeInfo, VolumeRequest, VolumeSource,
+    AbsentNode, AdminError, CheckpointOutcome, CheckpointRequest, Direction, ErrorKind, Event,
+    ExitStatus, Explanation, KillTarget, LimitInfo, LimitRequest, LogPart, MoveOutcome,
+    MoveRequest, NodeConfig, NodeInfo, Placement, ProcessInfo, QuotaInfo, QuotaRequest,
+    RestoreRequest, RunRequest, TerminalRequest, TerminalSize, User, VolumeInfo, VolumeRequest,
+    VolumeSource,
 };
 use dunix_files::Volumes;
 use dunix_ids::{NodeId, ObjectId, Pid};
@@ -123,7 +124,10 @@ impl Backend {
         let of_machine = || NodeInfo::find(&nodes, name).filter(|node| node.machine == name);
         listed.or_else(|| Some(of_machine()?.id)).ok_or_else(|| {
             let names: Vec<&str> = nodes.iter().map(|node| node.name.as_str()).collect();
-            let message = format!("no node {name}; there are {}", names.join(", "));
+            let has_gone = self.overview.absent_nodes().iter().any(|it| it.name == name);
+            let what =
+                if has_gone { format!("{name} has gone") } else { format!("no node {name}") };
+            let message = format!("{what}; there are {}", names.join(", "));
             AdminError::new(ErrorKind::NoSuchNode, message)
         })
     }
@@ -345,6 +349,10 @@ impl AdminBackend for Backend {
 
     async fn nodes(&self) -> Result<Vec<NodeInfo>, AdminError> {
         Ok(self.overview.nodes().await)
+    }
+
+    fn absent_nodes(&self) -> Vec<AbsentNode> {
+        self.overview.absent_nodes()
     }
 
     async fn processes(&self) -> Result<Vec<ProcessInfo>, AdminError> {

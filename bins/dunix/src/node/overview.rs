@@ -9,18 +9,20 @@ use super::{
 };
 use bytes::Bytes;
 use dunix_admin_api::{
-    Answering, Event, EventKind, Explanation, LogPart, NodeInfo, NodeState, PeerCall, PeerReply,
-    ProcessInfo, SubscribeEvents, Traffic,
+    AbsentNode, Answering, Event, EventKind, Explanation, LogPart, NodeInfo, NodeState, PeerCall,
+    PeerReply, ProcessInfo, SubscribeEvents, Traffic,
 };
 use dunix_ids::{NodeId, Pid};
 use dunix_processes::Processes;
-use dunix_transport::{Handler, Mesh, MeshError, MeshStream, PeerEvent, Responder, StreamSender};
+use dunix_transport::{
+    Handler, Mesh, MeshError, MeshStream, Peer, PeerEvent, Responder, StreamSender,
+};
 use dunix_wire::Malformed;
 use dunix_wire::Topic;
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
-    sync::Arc,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
 use tokio::{
@@ -73,6 +75,8 @@ pub(super) struct Overview {
     peers: watch::Sender<Names>,
     /// Whether the others know that this node answers.
     is_introduced: watch::Sender<bool>,
+    /// The latest life of each member that has been a peer, as it is listed once it has gone; 0 for a time until then.
+    lives: Arc<Mutex<BTreeMap<u32, AbsentNode>>>,
 }
 
 type Names = BTreeMap<NodeId, String>;
@@ -85,8 +89,9 @@ impl Overview {
         local: Arc<dyn Local>,
         table: Processes,
     ) -> Overview {
-        let (me, (peers, is_introduced)) = (mesh.node(), Default::default());
-        let overview = Overview { mesh: mesh.clone(), me, local, table, peers, is_introduced };
+        let (me, (peers, is_introduced, lives)) = (mesh.node(), Default::default());
+        let overview =
+            Overview { mesh: mesh.clone(), me, local, table, peers, is_introduced, lives };
         mesh.register(Topic::Administration, Arc::new(overview.clone()));
         tokio::spawn(overview.clone().introduce(nodes));
         overview
@@ -154,7 +159,7 @@ impl Overview {
             };
             info.answering = node == self.me;
             if let Some(peer) = peer {
-                info.address = IpAddr::from(peer.address).to_canonical().to_string();
+                info.address = address_of(peer);
                 info.plain_text = peer.is_plain;
             }
             nodes.push(info);
@@ -171,6 +176,15 @@ impl Overview {
         let mut nodes = self.nodes().await;
         nodes.retain(|node| node.state != NodeState::Suspect);
         nodes
+    }
+
+    /// Lists the nodes that have gone since this one has started.
+    pub(super) fn absent_nodes(&self) -> Vec<AbsentNode> {
+        self.lives().values().filter(|life| life.since_unix_ms != 0).cloned().collect()
+    }
+
+    fn lives(&self) -> MutexGuard<'_, BTreeMap<u32, AbsentNode>> {
+        self.lives.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// A node that says nothing of itself.
@@ -398,10 +412,25 @@ impl Handler for Overview {
 
     fn handle_peer(&self, event: &PeerEvent) {
         match event {
-            PeerEvent::Up(peer) => self.greet(peer.node),
-            PeerEvent::Down(node) => self.peers.send_modify(|peers| drop(peers.remove(node))),
+            PeerEvent::Up(peer) => {
+                let (id, name, address) = (peer.node, peer.name.clone(), address_of(peer));
+                self.lives()
+                    .insert(id.member(), AbsentNode { id, name, address, since_unix_ms: 0 });
+                self.greet(id);
+            }
+            PeerEvent::Down(node) => {
+                if let Some(life) = self.lives().get_mut(&node.member()).filter(|it| it.id == *node)
+                {
+                    life.since_unix_ms = unix_ms();
+                }
+                self.peers.send_modify(|peers| drop(peers.remove(node)));
+            }
         }
     }
+}
+
+fn address_of(peer: &Peer) -> String {
+    IpAddr::from(peer.address).to_canonical().to_string()
 }
 
 /// Adds the names of terminals to an answer about processes: only their homes know them.

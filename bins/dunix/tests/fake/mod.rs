@@ -2,8 +2,8 @@
 
 use dunix::admin::{AdminBackend, ImagePart, RunControl, Running, server};
 use dunix_admin_api::{
-    AdminError, CheckpointOutcome, CheckpointRequest, Checkpointed, ErrorKind, Event, EventKind,
-    ExitStatus, Explanation, KillTarget, LimitInfo, LimitRequest, LogPart, MoveOutcome,
+    AbsentNode, AdminError, CheckpointOutcome, CheckpointRequest, Checkpointed, ErrorKind, Event,
+    EventKind, ExitStatus, Explanation, KillTarget, LimitInfo, LimitRequest, LogPart, MoveOutcome,
     MoveRefused, MoveRequest, Moved, NodeInfo, NodeState, Placement, ProcessInfo, ProcessState,
     QuotaInfo, QuotaRequest, RestoreRequest, RunRequest, TerminalSize, Traffic, VolumeInfo,
     VolumeRequest, VolumeSource,
@@ -166,6 +166,11 @@ impl AdminBackend for Fake {
             traffic: Traffic::default(),
         };
         Ok(vec![node(2), node(1)])
+    }
+
+    fn absent_nodes(&self) -> Vec<AbsentNode> {
+        let (name, address) = ("n4".to_owned(), "192.0.2.4".to_owned());
+        vec![AbsentNode { id: NodeId(4), name, address, since_unix_ms: 1 }]
     }
 
     async fn processes(&self) -> Result<Vec<ProcessInfo>, AdminError> {

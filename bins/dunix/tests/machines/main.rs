@@ -171,11 +171,13 @@ fn a_node_joins_later_and_comes_back() {
     // Killed, as whoever asked for it is told; its lock is free.
     assert_eq!(locker.wait().expect("wait").code(), Some(128 + 9));
     one.dunix(&["run", "--node", "n2", "--", "flock", "/tmp/dunix-test.lock", "true"]);
+    two.wait_until_prints(&["nodes", "--absent", "--json"], lists(&["n3"]));
 
     let mut three = start(&link, &keys, 3);
     three.wait_until_says(UP);
     for machine in [&one, &two, &three] {
         assert!(lists(&["n1", "n2", "n3"])(&machine.dunix(&["nodes", "--json"])));
+        assert!(lists(&[])(&machine.dunix(&["nodes", "--absent", "--json"])));
     }
     let left = nodes_of(&three.dunix(&["ps", "--json"]), "4711.1");
     assert!(left.is_empty(), "what ran there is dead: {left:?}");
