@@ -39,8 +39,8 @@ SECTIONS
     *(.text.*5calls5locks5lease* .text.*5calls2fs7entries* .text.*5calls2io8terminal* .text.*5calls2fs7tmpfile*)
     *(.text .text.*)
   } :text
-  ASSERT(. < 0x567f00070000, "the shim's text exceeds its range")
-  . = 0x567f00070000;
+  ASSERT(. < 0x567f00078000, "the shim's text exceeds its range")
+  . = 0x567f00078000;
   /* Each page that is written costs every exec and every fork. First what a fork writes, then what only a start does, and what is long. */
   .bss : { KEEP(*(.bss.vdso)) *(.bss.*7rewrite* .bss.*7PROCESS*) *(.bss .bss._*) *(COMMON) *(.bss.steady .bss.dunix_fast_classes) *(SORT(.bss.long.*)) *(.bss.*) } :data
   .data : { *(.data .data.*) } :data

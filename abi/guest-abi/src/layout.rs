@@ -3,7 +3,7 @@
 //! ```text
 //! 0x567f_0000_0000  vDSO of the fabric          VDSO_START
 //! 0x567f_0000_1000  shim text (read, execute)   TEXT_START..TEXT_END
-//! 0x567f_0007_0000  shim data and bss           DATA_START..
+//! 0x567f_0007_8000  shim data and bss           DATA_START..
 //! 0x567f_000A_0000  arena (shared, read-only)   ARENA_START..THREADS_START
 //! 0x567f_001E_0000  per-thread states           THREADS_START..THREADS_END
 //! 0x567f_5000_0000  script region               SCRIPT_START..SCRIPT_END
@@ -26,7 +26,7 @@ pub const VDSO_START: u64 = BASE;
 /// First address of the shim's text. A call issued from `BASE..TEXT_END` passes the filter.
 pub const TEXT_START: u64 = BASE + 0x1000;
 /// End of the range that the seccomp filter takes for the shim's text.
-pub const TEXT_END: u64 = BASE + 0x7_0000;
+pub const TEXT_END: u64 = BASE + 0x7_8000;
 /// A shim that gives privileges is entered so far before the plain one's entry ([`OP_ADMIT`](crate::doorbell::OP_ADMIT)).
 pub const ADMISSION_BYTES: u64 = 32;
 /// Four addresses for whoever traces: the instruction of the stub that issues a guest's call, the one

@@ -29,7 +29,7 @@ pub const VERSION: u32 = 25;
 /// Bytes of the file's head, and of a section's.
 pub const HEAD_BYTES: usize = 16;
 /// Greatest bytes of a payload.
-pub const PAYLOAD_BYTES_MAX: usize = 1 << 20;
+pub const PAYLOAD_BYTES_MAX: usize = processes::moving::IMAGE_BYTES_MAX;
 /// Most bytes of memory in one section of [`Kind::Pages`].
 pub const PAGES_BYTES_MAX: u64 = processes::pages::WINDOW_BYTES;
 /// Bytes of an address before the memory in a section of [`Kind::Pages`].

@@ -75,7 +75,7 @@ impl Topic {
 }
 
 /// Greatest bytes of one encoded message.
-pub const MESSAGE_BYTES_MAX: usize = 2 << 20;
+pub const MESSAGE_BYTES_MAX: usize = 4 << 20;
 
 /// A peer's bytes that are no message of the expected type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

@@ -4,6 +4,7 @@
 // Options, as arguments of getsockopt(2).
 pub const SOL_SOCKET: u64 = 1;
 pub const SO_TYPE: u64 = 3;
+pub const SO_SNDBUF: u64 = 7;
 pub const SO_PASSCRED: u64 = 16;
 pub const SO_PEERCRED: u64 = 17;
 pub const SO_RCVLOWAT: u64 = 18;

@@ -11,7 +11,7 @@ use dunix_ids::{Company, NodeId, Pid};
 use serde::{Deserialize, Serialize};
 
 /// Most bytes of the images of a move, without pages; processes whose images are longer stay.
-pub const IMAGE_BYTES_MAX: usize = 1 << 20;
+pub const IMAGE_BYTES_MAX: usize = 3 << 20;
 /// Most threads besides the first of a process that moves.
 pub const THREADS_MAX: usize = 4096;
 

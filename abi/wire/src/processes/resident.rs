@@ -341,8 +341,8 @@ impl Backing {
 
 /// Most pipes that move along.
 pub const PIPES_MAX: usize = 256;
-/// Most bytes in all of them together.
-pub const PIPE_BYTES_MAX: usize = 256 << 10;
+/// Most bytes in all of them together: two full ones of the greatest size that users get, as programs have that copy by tee(2), and some usual ones.
+pub const PIPE_BYTES_MAX: usize = (2 << 20) + (256 << 10);
 
 /// A pipe without a name, with all of its ends.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -486,6 +486,8 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("relayed_bytes_are_no_errors", |lab| odd(lab, "errors")),
     Scenario::new("streams_left_behind_do_not_seek", |lab| odd(lab, "unseekable")),
     Scenario::new("pipes_left_behind_are_teed", |lab| odd(lab, "teed")),
+    Scenario::new("wide_pipes_are_emptied_at_once", |lab| odd(lab, "emptied")),
+    Scenario::new("wide_pipes_go_along_full", |lab| odd(lab, "laden")),
     Scenario::new("clients_keep_their_time_limits", |lab| odd(lab, "impatient")),
     Scenario::new("shutdowns_wake_who_waits_to_write", |lab| odd(lab, "shut")),
     Scenario::new("hang_ups_fail_reads_that_wait", |lab| odd(lab, "hung_up")),

@@ -1,6 +1,6 @@
 """Moves of who has odd names, directories and descriptors."""
-import ctypes, errno, fcntl, mmap, os, select, shutil, signal, socket, struct, subprocess, sys, threading, time
-from nodes import IS_FABRIC, attempt, move, next_node, node, stays, until_asleep
+import ctypes, errno, fcntl, json, mmap, os, select, shutil, signal, socket, struct, subprocess, sys, threading, time
+from nodes import IS_FABRIC, attempt, away, move, next_node, node, stays, until_asleep
 
 LIBC = ctypes.CDLL(None, use_errno=True)
 IN_CREATE, PAGE = 0x100, 4096
@@ -334,6 +334,36 @@ def teed():
         print(os.read(drain, 99), os.read(source, 99))
     os.close(far[1]), os.write(tell, b'.')
     print(tee(far[0], near[1]), os.read(near[0], 99), os.read(far[0], 99), tee(far[0], near[1])), os.waitpid(child, 0)
+
+MIB, MUCH = 1 << 20, bytes(range(251)) * 4178
+
+def wide_pipe(content=b''):
+    read, write = os.pipe()
+    fcntl.fcntl(write, fcntl.F_SETPIPE_SZ, MIB), os.write(write, content)
+    return read, write
+
+def holds(pipe, content):
+    with open(pipe[0], 'rb', closefd=False) as reader: return reader.read(len(content)) == content
+
+def emptied():
+    """tee(2), splice(2): all that is in a pipe goes at once where there is room for it, wherever the two are."""
+    far, other = wide_pipe(), wide_pipe()
+    with away():
+        near, null = wide_pipe(), os.open('/dev/null', os.O_WRONLY)
+        for source, sink in (far, near), (near, far), (far, other):
+            os.write(source[1], MUCH[:MIB])
+            print(LIBC.tee(source[0], sink[1], MIB, 0), holds(sink, MUCH[:MIB]))
+            print(os.write(sink[1], b'first'), os.splice(source[0], sink[1], 100_000), holds(sink, b'first' + MUCH[:100_000]))
+            print(os.splice(source[0], null, 2 * MIB))
+
+def laden():
+    """Full pipes of the greatest size go along with their process."""
+    pipes = [wide_pipe(MUCH[start:][:MIB]) for start in range(2)]
+    for _ in range(3):
+        move()
+        told = subprocess.run([os.environ['DUNIX'], 'explain', '--json', str(os.getpid())], capture_output=True) if IS_FABRIC else None
+        assert not told or all(it['home'] is None for it in json.loads(told.stdout)['descriptors'] if it['fd'] in sum(pipes, ())), told
+    print([holds(pipe, MUCH[start:][:MIB]) for start, pipe in enumerate(pipes)])
 
 def impatient():
     """socket(7): the time limits of a client hold while it connects to a Unix socket of another node, and afterwards."""

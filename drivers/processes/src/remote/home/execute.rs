@@ -27,13 +27,15 @@ use dunix_ids::NodeId;
 use dunix_linux::waiting_call::briefly;
 use dunix_linux::{Errno, Result, aimed, plain_calls, terminal_calls};
 use dunix_transport::cause;
-use dunix_wire::processes::image::{CALL_BYTES_MAX, RemoteKind};
+use dunix_wire::processes::image::{CALL_BYTES_MAX, DATAGRAM_BYTES_MAX, RemoteKind};
 use dunix_wire::processes::{
     CallArguments, CallContext, CallExtra, CallOutcome, CallerJob, RemoteCallRequest,
 };
 use rustix::fs::{FileType, Mode, OFlags, SeekFrom, fstat, minor};
 use rustix::net::sockopt;
-use rustix::pipe::{PipeFlags, SpliceFlags, pipe_with, tee};
+use rustix::pipe::{
+    PipeFlags, SpliceFlags, fcntl_getpipe_size, fcntl_setpipe_size, pipe_with, tee,
+};
 use rustix::pty::OpenptFlags;
 use rustix::termios::{LocalModes, SpecialCodeIndex};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
@@ -675,7 +677,10 @@ fn has_lost_master(object: &Object, what: RemoteKind) -> bool {
 fn peek(object: &Object, bytes: u64) -> Result<Done> {
     let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
     let (outlet, inlet) = pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK)?;
-    let copied = tee(&object.original, &inlet, bytes.min(CALL_BYTES_MAX), SpliceFlags::NONBLOCK)?;
+    // This daemon may have used up its share of pages: then less is copied.
+    let _ = fcntl_setpipe_size(&inlet, fcntl_getpipe_size(&object.original)?);
+    let copied =
+        tee(&object.original, &inlet, bytes.min(DATAGRAM_BYTES_MAX), SpliceFlags::NONBLOCK)?;
     let mut data = vec![0; copied];
     let got = rustix::io::read(&outlet, &mut data)?;
     data.truncate(got);

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! from a file:            read at a place, write: what is not written has not been read
-//! from a pipe or socket:  wait until there is room, read no more than that, write all of it, whatever comes
+//! from a pipe or socket:  wait until there is room, read no more than that, write all of it, whatever comes; from a pipe again, while both are ready
 //! tee(2):                 wait until there is room, peek at no more than that, write: nothing has been taken
 //! ```
 
@@ -11,25 +11,31 @@ use super::remote;
 use crate::arch::gadget::{self, Request};
 use crate::calls::fs::status;
 use crate::calls::mm::spread;
-use crate::calls::time::{poll, uninterruptible};
+use crate::calls::time::{poll, timeouts, uninterruptible};
 use crate::guest::{self, GuestAddr};
 use crate::host;
 use crate::park;
 use crate::restart::{self, End};
 use crate::signal::deliver::INTERRUPTED;
 use crate::thread::Thread;
+use dunix_guest_abi::doorbell::REMOTE_BYTES_MAX;
 use dunix_shim_core::fcntl::{
-    F_GETFL, F_GETPIPE_SZ, O_ACCMODE, O_APPEND, O_NONBLOCK, O_PATH, O_RDONLY, O_WRONLY, SEEK_CUR,
-    SEEK_SET,
+    F_GETFL, F_GETPIPE_SZ, F_SETPIPE_SZ, O_ACCMODE, O_APPEND, O_NONBLOCK, O_PATH, O_RDONLY,
+    O_WRONLY, SEEK_CUR, SEEK_SET,
 };
 use dunix_shim_core::io::FIONREAD;
 use dunix_shim_core::signal::{DEAF, SigSet};
+use dunix_shim_core::socket::SO_SNDBUF;
 use dunix_shim_core::stat::{FileType, Stat};
 use dunix_shim_core::{Errno, nr};
 
 /// Bytes that go at a time by the stack, and by memory that is mapped for a longer call.
 const CHUNK: usize = 8192;
 const LARGE_CHUNK: u64 = 128 << 10;
+/// Bytes that tee(2) copies at most: all that a pipe takes, unless the machine allows more (pipe(7), `pipe-max-size`).
+const TEED_BYTES_MAX: u64 = 1 << 20;
+/// Most that a socket is given at a time. A relay's may have less room than the connection that it stands for.
+const SOCKET_CHUNK: u64 = 32 << 10;
 /// For so much there is room in a pipe that can be written to (pipe(7)).
 const PIPE_BUF: usize = 4096;
 const EAGAIN: i64 = -11;
@@ -94,7 +100,7 @@ pub(crate) fn left_behind(thread: &Thread, request: &Request) -> Option<End> {
 
 /// Of calls that take seekable input only.
 fn from_file(thread: &Thread, mask: SigSet, ends: [Place; 2], count: u64) -> i64 {
-    let result = with_buffer(count, |buffer| copy(thread, mask, ends, count, buffer));
+    let result = with_buffer(count, LARGE_CHUNK, |buffer| copy(thread, mask, ends, count, buffer));
     if result == ESPIPE { Errno::EINVAL.as_result() } else { result }
 }
 
@@ -176,8 +182,19 @@ impl Place {
         match ask(nr::FCNTL, F_GETPIPE_SZ, 0) {
             size @ 1.. if is_empty() => size.unsigned_abs(),
             ..=0 if self.start(thread, mask) >= 0 => LARGE_CHUNK,
+            // A socket can be written to when a third of its buffer is free, or more. One that does not block must not, also if that is wrong.
+            ..=0 if ask(nr::FCNTL, F_GETFL, 0).cast_unsigned() & O_NONBLOCK == 0 => {
+                let bytes = timeouts::option::<u32>(thread, self.fd, SO_SNDBUF).unwrap_or(0);
+                (u64::from(bytes) / 4).clamp(PIPE_BUF as u64, SOCKET_CHUNK)
+            }
             _ => PIPE_BUF as u64,
         }
+    }
+
+    /// Whether it has one of these events now, and no error.
+    fn is_ready(self, thread: &Thread, mask: SigSet, events: u32) -> bool {
+        let ready = poll::wait_for(thread, mask, host::int_arg(self.fd), events, false);
+        u32::try_from(ready).is_ok_and(|ready| ready & (events | poll::POLLERR) == events)
     }
 
     /// So many bytes have been moved at an offset of the caller's.
@@ -220,10 +237,10 @@ fn is_signalled(thread: &Thread, mask: SigSet) -> bool {
     thread.has_signal(mask) || uninterruptible::holds_signal(mask)
 }
 
-/// Lends a buffer for a call that is to move so many bytes.
+/// Lends a buffer for a call that is to move so many bytes, `most` at a time.
 #[inline(never)] // It would be on the stack of every call.
-fn with_buffer(count: u64, work: impl Fn(&mut [u8]) -> i64) -> i64 {
-    let large = (count > CHUNK as u64).then(|| host::with_room(LARGE_CHUNK, &work).ok());
+fn with_buffer(count: u64, most: u64, work: impl Fn(&mut [u8]) -> i64) -> i64 {
+    let large = (count > CHUNK as u64).then(|| host::with_room(most, &work).ok());
     large.flatten().unwrap_or_else(|| work(&mut [0; CHUNK]))
 }
 
@@ -290,14 +307,50 @@ fn splice(thread: &Thread, mask: SigSet, ends: [Place; 2], count: u64, flags: u6
         return ready;
     }
     let is_little = count <= PIPE_BUF as u64;
-    let count = if is_little { count } else { count.min(to.room(thread, mask)) };
-    with_buffer(count, |buffer| match copy(thread, mask, ends, count, buffer) {
+    let room = if is_little { count } else { count.min(to.room(thread, mask)) };
+    with_buffer(room, LARGE_CHUNK, |buffer| match copy(thread, mask, ends, room, buffer) {
         ESPIPE if from.at == 0 => match wait_in_turn(thread, mask, from.fd, poll::POLLIN, flags) {
-            1.. => pour(thread, mask, ends, count, buffer),
+            1.. => pour_on(thread, mask, ends, [count, room], buffer),
             error => error,
         },
         result => result,
     })
+}
+
+/// Pours at most `count` bytes, for some of which there is `room`. Of a pipe all goes that can without a wait: who has filled it counts on that.
+fn pour_on(
+    thread: &Thread,
+    mask: SigSet,
+    ends: [Place; 2],
+    [count, mut room]: [u64; 2],
+    by: &mut [u8],
+) -> i64 {
+    let ([from, to], held) = (ends, uninterruptible::mask(thread, mask));
+    let is_pipe = || call(thread, held, nr::FCNTL, [from.fd, F_GETPIPE_SZ, 0, 0, 0, 0]) > 0;
+    let mut done: u64 = 0;
+    loop {
+        let most = (count - done).min(room).min(by.len() as u64);
+        let got = match pour(thread, mask, ends, most, by) {
+            got @ 1.. => got.unsigned_abs(),
+            _ if done > 0 => return done.cast_signed(),
+            failed => return failed,
+        };
+        let is_first = done == 0;
+        (done, room) = (done + got, room - got);
+        let goes_on = got == most
+            && done < count
+            && thread.first_noted().is_none()
+            && !is_signalled(thread, mask)
+            && from.is_ready(thread, held, poll::POLLIN)
+            && (room > 0 || to.is_ready(thread, held, poll::POLLOUT))
+            && (!is_first || is_pipe());
+        if !goes_on {
+            return done.cast_signed();
+        }
+        if room == 0 {
+            room = to.room(thread, mask);
+        }
+    }
 }
 
 /// Copies what is in a pipe, at most `count` bytes, to another one that has room.
@@ -315,7 +368,7 @@ fn tee(thread: &Thread, mask: SigSet, ends: [u64; 2], count: u64, flags: u64) ->
         Err(result) => return result,
     };
     let [from, to] = ends.map(|fd| Place { fd, at: 0 });
-    with_buffer(count, |buffer| {
+    with_buffer(count, TEED_BYTES_MAX, |buffer| {
         loop {
             match wait_in_turn(thread, mask, to.fd, poll::POLLOUT, flags) {
                 1.. => {}
@@ -330,9 +383,10 @@ fn tee(thread: &Thread, mask: SigSet, ends: [u64; 2], count: u64, flags: u64) ->
                     .map_or_else(Errno::as_result, u64::cast_signed)
             });
             match got {
-                // What there is room for goes before the handler: else nothing might ever go.
+                // What there is room for goes before the handler: else nothing might ever go, or only some of its messages.
                 1.. => {
-                    let mask = if is_signalled(thread, mask) { held } else { mask };
+                    let is_long = got.unsigned_abs() > REMOTE_BYTES_MAX;
+                    let mask = if is_long || is_signalled(thread, mask) { held } else { mask };
                     return to.write(thread, mask, [at, got.unsigned_abs()], 0);
                 }
                 EAGAIN => {}
@@ -365,6 +419,11 @@ fn peek_here(fd: u64, to: &mut [u8]) -> Result<u64, Errno> {
     unsafe { host::call(nr::PIPE2, [ends.as_mut_ptr() as u64, host::O_CLOEXEC, 0, 0, 0, 0]) }?;
     let [outlet, inlet] = ends.map(host::fd_arg);
     let (at, most) = (to.as_mut_ptr() as u64, to.len() as u64);
+    // SAFETY: these take numbers only. Its user may have used up his share of pages: then less is copied.
+    let _ = unsafe {
+        let size = host::call(nr::FCNTL, [fd, F_GETPIPE_SZ, 0, 0, 0, 0]);
+        size.and_then(|size| host::call(nr::FCNTL, [inlet, F_SETPIPE_SZ, size, 0, 0, 0]))
+    };
     // SAFETY: takes numbers only, and does not wait.
     let got = match unsafe { host::call(nr::TEE, [fd, inlet, most, SPLICE_F_NONBLOCK, 0, 0]) } {
         // SAFETY: writes `to` only; the bytes are there.

@@ -22,7 +22,7 @@ use dunix_shim_core::{Errno, nr};
 pub(crate) const POLLIN: u32 = 1;
 const POLLPRI: u32 = 2;
 pub(crate) const POLLOUT: u32 = 4;
-const POLLERR: u32 = 8;
+pub(crate) const POLLERR: u32 = 8;
 const POLLHUP: u32 = 16;
 /// Bytes of `struct pollfd`, and where its events are.
 const MEMBER_BYTES: u64 = 8;
