@@ -4,6 +4,8 @@ use crate::nr;
 
 /// Most parts of a vector (`UIO_MAXIOV`).
 pub const PARTS_MAX: u64 = 1024;
+/// Of pwritev2(2): it does not wait.
+pub const RWF_NOWAIT: u64 = 0x8;
 /// Of pwritev2(2): the bytes go to the file's end.
 pub const RWF_APPEND: u64 = 0x10;
 /// Of ioctl(2): how many bytes there are to read.

@@ -487,6 +487,9 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("streams_left_behind_do_not_seek", |lab| odd(lab, "unseekable")),
     Scenario::new("pipes_left_behind_are_teed", |lab| odd(lab, "teed")),
     Scenario::new("wide_pipes_are_emptied_at_once", |lab| odd(lab, "emptied")),
+    Scenario::new("copies_from_afar_wait_as_they_do_here", |lab| {
+        same_here(lab, include_str!("copiers.py"), "")
+    }),
     Scenario::new("wide_pipes_go_along_full", |lab| odd(lab, "laden")),
     Scenario::new("clients_keep_their_time_limits", |lab| odd(lab, "impatient")),
     Scenario::new("shutdowns_wake_who_waits_to_write", |lab| odd(lab, "shut")),

@@ -60,8 +60,8 @@ pub(crate) fn read(memory: &GuestMemory, asked: &RemoteCall) -> Result<CallArgum
     let [first, second, third, fourth, fifth] = asked.args;
     let rest = |pieces: Vec<Piece>| remaining(pieces, asked.done);
     match asked.nr {
-        // Any call at a home waits.
-        PREADV2 | PWRITEV2 if fifth & RWF_NOWAIT != 0 => Err(Errno::OPNOTSUPP),
+        // A write is refused by the home, which can do without a wait only on a pipe.
+        PREADV2 if fifth & u64::from(RWF_NOWAIT) != 0 => Err(Errno::OPNOTSUPP),
         number if is_transfer(number) => transfer(memory, asked),
         LSEEK => {
             let whence = u8::try_from(second & 0xffff_ffff).map_err(|_| Errno::INVAL)?;
@@ -182,7 +182,7 @@ fn buffers(memory: &GuestMemory, asked: &RemoteCall) -> Result<Vec<Piece>> {
 }
 
 /// Among the flags of preadv2(2) and pwritev2(2).
-const RWF_NOWAIT: u64 = 8;
+pub(crate) const RWF_NOWAIT: u32 = 8;
 
 /// Bytes of `struct cmsghdr`.
 const CONTROL_HEADER_BYTES: usize = 16;

@@ -12,7 +12,7 @@ use crate::heralds::Owner;
 use crate::host;
 use crate::moving::syscalls::TIMERFD_SETTIME;
 use crate::node::Node;
-use crate::remote::holder::arguments::{FCNTL, FIONREAD, OWN_OFFSET, TIOCGPTPEER};
+use crate::remote::holder::arguments::{FCNTL, FIONREAD, OWN_OFFSET, RWF_NOWAIT, TIOCGPTPEER};
 use crate::remote::image::capture::path_of;
 use crate::remote::image::fixups::TFD_TIMER_ABSTIME;
 use crate::remote::image::timerfd;
@@ -253,7 +253,15 @@ impl Node {
         };
         let is_file = matches!(what, RemoteKind::File | RemoteKind::Directory | RemoteKind::Proc);
         let call = match request.call {
-            // The flags are about files.
+            CallArguments::WriteWith { data, offset, flags } if flags & RWF_NOWAIT != 0 => {
+                return match (what, offset) {
+                    (RemoteKind::Pipe, OWN_OFFSET) => {
+                        rustix::io::write(object.nonblocking()?, &data).map(value)
+                    }
+                    _ => Err(Errno::OPNOTSUPP),
+                };
+            }
+            // The other flags are about files.
             CallArguments::WriteWith { data, offset: OWN_OFFSET, .. } if !is_file => {
                 CallArguments::Write { data }
             }

@@ -103,9 +103,9 @@ impl Demand {
             CallArguments::Write { data } if is_queue && data.len() == COUNTER_BYTES as usize => {
                 Demand(data.len(), Finding::Counted)
             }
-            CallArguments::Write { data } | CallArguments::Send { data, .. } => {
-                Demand(data.len(), written)
-            }
+            CallArguments::Write { data }
+            | CallArguments::WriteWith { data, .. }
+            | CallArguments::Send { data, .. } => Demand(data.len(), written),
             _ => return None,
         })
     }

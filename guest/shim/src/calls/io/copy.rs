@@ -2,15 +2,17 @@
 //! through a buffer of the shim's.
 //!
 //! ```text
-//! from a file:            read at a place, write: what is not written has not been read
+//! from a file:            read at a place, write (to a pipe: what it takes at once): what is not written has not been read
 //! from a pipe or socket:  wait until there is room, read no more than that, write all of it, whatever comes; from a pipe again, while both are ready
-//! tee(2):                 wait until there is room, peek at no more than that, write: nothing has been taken
+//! tee(2):                 wait until there is room, peek, write what it takes at once: nothing has been taken
+//! vmsplice(2):            wait until there is room, write what it takes at once
 //! ```
 
 use super::remote;
 use crate::arch::gadget::{self, Request};
 use crate::calls::fs::status;
 use crate::calls::mm::spread;
+use crate::calls::net::socket::AF_UNIX;
 use crate::calls::time::{poll, timeouts, uninterruptible};
 use crate::guest::{self, GuestAddr};
 use crate::host;
@@ -23,9 +25,9 @@ use dunix_shim_core::fcntl::{
     F_GETFL, F_GETPIPE_SZ, F_SETPIPE_SZ, O_ACCMODE, O_APPEND, O_NONBLOCK, O_PATH, O_RDONLY,
     O_WRONLY, SEEK_CUR, SEEK_SET,
 };
-use dunix_shim_core::io::FIONREAD;
-use dunix_shim_core::signal::{DEAF, SigSet};
-use dunix_shim_core::socket::SO_SNDBUF;
+use dunix_shim_core::io::{FIONREAD, PARTS_MAX, RWF_NOWAIT};
+use dunix_shim_core::signal::{DEAF, SIGPIPE, SigSet};
+use dunix_shim_core::socket::{SO_DOMAIN, SO_SNDBUF};
 use dunix_shim_core::stat::{FileType, Stat};
 use dunix_shim_core::{Errno, nr};
 
@@ -39,6 +41,8 @@ const SOCKET_CHUNK: u64 = 32 << 10;
 /// For so much there is room in a pipe that can be written to (pipe(7)).
 const PIPE_BUF: usize = 4096;
 const EAGAIN: i64 = -11;
+const ESPIPE: i64 = -29;
+const EOPNOTSUPP: i64 = -95;
 pub(super) const SPLICE_F_NONBLOCK: u64 = 2;
 /// All flags of splice(2).
 pub(super) const SPLICE_F_ALL: u64 = 0xf;
@@ -61,11 +65,18 @@ pub(crate) fn between(thread: &Thread, mask: SigSet, number: u64, args: [u64; 6]
     Some(match number {
         nr::SENDFILE => {
             let ends = [Place { fd: second, at: third }, Place { fd: first, at: 0 }];
+            let held = uninterruptible::mask(thread, mask);
+            if fourth != 0
+                && let Some(size) = ends[1].pipe_size(thread, held)
+            {
+                return Some(match ends[0].pipe_size(thread, held) {
+                    Some(_) => Errno::EINVAL.as_result(),
+                    None => into_pipe(thread, mask, ends, [fourth, size], 0),
+                });
+            }
             match from_file(thread, mask, ends, fourth) {
                 // No write has found out whether it may.
-                0 => flags_of(thread, uninterruptible::mask(thread, mask), first, O_RDONLY)
-                    .err()
-                    .unwrap_or(0),
+                0 => flags_of(thread, held, first, O_RDONLY).err().unwrap_or(0),
                 result => result,
             }
         }
@@ -80,13 +91,13 @@ pub(crate) fn between(thread: &Thread, mask: SigSet, number: u64, args: [u64; 6]
                 },
             }
         }
-        nr::VMSPLICE => match call(thread, mask, nr::FCNTL, [first, F_GETFL, 0, 0, 0, 0]) {
-            error if error < 0 => error,
-            access if access.cast_unsigned() & O_ACCMODE == O_RDONLY => {
-                call(thread, mask, nr::READV, [first, second, third, 0, 0, 0])
-            }
-            _ => call(thread, mask, nr::WRITEV, [first, second, third, 0, 0, 0]),
-        },
+        nr::VMSPLICE => vmsplice(
+            thread,
+            mask,
+            Place { fd: first, at: 0 },
+            [second, third],
+            host::uint_arg(fourth).into(),
+        ),
         _ => tee(thread, mask, [first, second], third, host::uint_arg(fourth).into()),
     })
 }
@@ -100,7 +111,8 @@ pub(crate) fn left_behind(thread: &Thread, request: &Request) -> Option<End> {
 
 /// Of calls that take seekable input only.
 fn from_file(thread: &Thread, mask: SigSet, ends: [Place; 2], count: u64) -> i64 {
-    let result = with_buffer(count, LARGE_CHUNK, |buffer| copy(thread, mask, ends, count, buffer));
+    let result =
+        with_buffer(count, LARGE_CHUNK, |buffer| copy(thread, mask, (ends, false), count, buffer));
     if result == ESPIPE { Errno::EINVAL.as_result() } else { result }
 }
 
@@ -170,24 +182,50 @@ impl Place {
         }
     }
 
-    /// How many bytes it takes without a wait for its reader, now that it can be written to.
-    fn room(self, thread: &Thread, mask: SigSet) -> u64 {
-        let mask = uninterruptible::mask(thread, mask);
-        let ask = |number, what, at| call(thread, mask, number, [self.fd, what, at, 0, 0, 0]);
-        let is_empty = || {
-            let mut queued: u32 = 1;
-            ask(nr::IOCTL, FIONREAD.into(), &raw mut queued as u64);
-            core::hint::black_box(queued) == 0
-        };
-        match ask(nr::FCNTL, F_GETPIPE_SZ, 0) {
-            size @ 1.. if is_empty() => size.unsigned_abs(),
-            ..=0 if self.start(thread, mask) >= 0 => LARGE_CHUNK,
+    /// Its size, if it is a pipe.
+    fn pipe_size(self, thread: &Thread, mask: SigSet) -> Option<u64> {
+        value_of(call(thread, mask, nr::FCNTL, [self.fd, F_GETPIPE_SZ, 0, 0, 0, 0])).ok()
+    }
+
+    /// How much of a pipe of this size is free, if its pages are full ones.
+    fn free(self, thread: &Thread, mask: SigSet, size: u64) -> u64 {
+        let mut queued = u32::MAX;
+        call(thread, mask, nr::IOCTL, [self.fd, FIONREAD.into(), &raw mut queued as u64, 0, 0, 0]);
+        size.saturating_sub(core::hint::black_box(queued).into())
+    }
+
+    /// How many bytes it surely takes without a wait for its reader, now that it can be written to. `size`: as a pipe.
+    fn room(self, thread: &Thread, mask: SigSet, size: Option<u64>) -> u64 {
+        let blocks =
+            || flags_of(thread, mask, self.fd, O_RDONLY).is_ok_and(|it| it & O_NONBLOCK == 0);
+        match size {
+            Some(size) if self.free(thread, mask, size) == size => size,
+            None if self.start(thread, mask) >= 0 => LARGE_CHUNK,
             // A socket can be written to when a third of its buffer is free, or more. One that does not block must not, also if that is wrong.
-            ..=0 if ask(nr::FCNTL, F_GETFL, 0).cast_unsigned() & O_NONBLOCK == 0 => {
+            None if blocks() => {
                 let bytes = timeouts::option::<u32>(thread, self.fd, SO_SNDBUF).unwrap_or(0);
                 (u64::from(bytes) / 4).clamp(PIPE_BUF as u64, SOCKET_CHUNK)
             }
             _ => PIPE_BUF as u64,
+        }
+    }
+
+    /// Writes what a pipe takes at once, now that it can be written to; `EAGAIN` if another writer has been faster.
+    fn offer(self, thread: &Thread, mask: SigSet, [from, bytes]: [u64; 2]) -> i64 {
+        let mut done = 0;
+        loop {
+            let part = [from + done, (bytes - done).min(REMOTE_BYTES_MAX)];
+            let args = [self.fd, part.as_ptr() as u64, 1, u64::MAX, 0, RWF_NOWAIT];
+            match call(thread, mask, nr::PWRITEV2, args) {
+                // A FIFO, or a kernel before 6.4.
+                EOPNOTSUPP if done == 0 => {
+                    let room = self.room(thread, mask, self.pipe_size(thread, mask));
+                    return self.write(thread, mask, [from, bytes.min(room)], 0);
+                }
+                put if put.cast_unsigned() == part[1] && done + part[1] < bytes => done += part[1],
+                failed @ ..0 if done == 0 => return failed,
+                put => return done.cast_signed() + put.max(0),
+            }
         }
     }
 
@@ -245,11 +283,11 @@ fn with_buffer(count: u64, most: u64, work: impl Fn(&mut [u8]) -> i64) -> i64 {
 }
 
 /// Reads at a place and writes: what is not written has not been read, so that nothing is lost. `ESPIPE` if there are no places
-/// where it is to read.
+/// where it is to read. One that `is_to_pipe` ends where that is full.
 fn copy(
     thread: &Thread,
     mask: SigSet,
-    [from, to]: [Place; 2],
+    ([from, to], is_to_pipe): ([Place; 2], bool),
     count: u64,
     buffer: &mut [u8],
 ) -> i64 {
@@ -275,7 +313,10 @@ fn copy(
             break gadget::NOT_BEGUN;
         }
         let parks = park::count();
-        let put = to.write(thread, mask, [at, got.unsigned_abs()], done);
+        let put = match is_to_pipe {
+            true => to.offer(thread, held, [at, got.unsigned_abs()]),
+            false => to.write(thread, mask, [at, got.unsigned_abs()], done),
+        };
         if put <= 0 {
             break put;
         }
@@ -298,57 +339,102 @@ fn copy(
     done.cast_signed()
 }
 
-/// Moves what is there, at most `count` bytes, to where there is room. That is waited for first: whoever is to make room may be
-/// this thread, when it has its result.
+/// Moves what is there, at most `count` bytes, to where there is room. That is waited for before anything is taken: whoever is to make room may be
+/// this thread, when it has its result. Errors and waits come in the kernel's order.
 fn splice(thread: &Thread, mask: SigSet, ends: [Place; 2], count: u64, flags: u64) -> i64 {
-    let [from, to] = ends;
-    let ready = wait_in_turn(thread, mask, to.fd, poll::POLLOUT, flags);
-    if ready <= 0 {
-        return ready;
+    let ([from, to], held) = (ends, uninterruptible::mask(thread, mask));
+    if count == 0 || flags & !SPLICE_F_ALL != 0 {
+        return if count == 0 { 0 } else { Errno::EINVAL.as_result() };
     }
-    let is_little = count <= PIPE_BUF as u64;
-    let room = if is_little { count } else { count.min(to.room(thread, mask)) };
-    with_buffer(room, LARGE_CHUNK, |buffer| match copy(thread, mask, ends, room, buffer) {
-        ESPIPE if from.at == 0 => match wait_in_turn(thread, mask, from.fd, poll::POLLIN, flags) {
-            1.. => pour_on(thread, mask, ends, [count, room], buffer),
-            error => error,
-        },
-        result => result,
+    let status = match flags_of(thread, held, to.fd, O_RDONLY) {
+        Ok(status) => status,
+        Err(result) => return result,
+    };
+    let (is_from_pipe, size) = (from.pipe_size(thread, held).is_some(), to.pipe_size(thread, held));
+    let flags = if size.is_some() && status & O_NONBLOCK != 0 { SPLICE_F_NONBLOCK } else { flags };
+    match size {
+        _ if is_from_pipe && from.at != 0 || size.is_some() && to.at != 0 => ESPIPE,
+        None if !is_from_pipe || status & O_APPEND != 0 => {
+            flags_of(thread, held, from.fd, O_WRONLY).err().unwrap_or(Errno::EINVAL.as_result())
+        }
+        Some(size) if !is_from_pipe => into_pipe(thread, mask, ends, [count, size], flags),
+        _ => {
+            let has_ended = match wait_in_turn(thread, mask, from.fd, poll::POLLIN, flags) {
+                error @ ..0 => return error,
+                ready => ready == poll::POLLHUP.into(),
+            };
+            match size {
+                None if has_ended => 0,
+                _ => match wait_for_room(thread, mask, to, size.is_some(), flags) {
+                    error @ ..0 => error,
+                    _ => with_buffer(count, LARGE_CHUNK, |by| {
+                        pour_on(thread, mask, ends, (count, size), by)
+                    }),
+                },
+            }
+        }
+    }
+}
+
+/// Moves at most `count` bytes of a file, a socket or a terminal to a pipe of this size.
+fn into_pipe(
+    thread: &Thread,
+    mask: SigSet,
+    ends: [Place; 2],
+    [count, size]: [u64; 2],
+    flags: u64,
+) -> i64 {
+    let ([from, to], held) = (ends, uninterruptible::mask(thread, mask));
+    let from_stream = |buffer: &mut [u8]| {
+        // TCP and terminals go by their own flag alone.
+        let is_unix = || timeouts::option::<u32>(thread, from.fd, SO_DOMAIN) == Some(AF_UNIX);
+        let flags = if flags & SPLICE_F_NONBLOCK != 0 && is_unix() { flags } else { 0 };
+        match wait_in_turn(thread, mask, from.fd, poll::POLLIN, flags) {
+            error @ ..0 => error,
+            _ => pour(thread, mask, ends, count.min(to.room(thread, held, Some(size))), buffer),
+        }
+    };
+    with_buffer(count, LARGE_CHUNK, |buffer| {
+        when_there_is_room(thread, mask, to, flags, || {
+            let most = count.min(to.free(thread, held, size).max(PIPE_BUF as u64));
+            match copy(thread, mask, (ends, true), most, buffer) {
+                ESPIPE if from.at == 0 => Some(from_stream(buffer)),
+                result => (result != EAGAIN).then_some(result),
+            }
+        })
     })
 }
 
-/// Pours at most `count` bytes, for some of which there is `room`. Of a pipe all goes that can without a wait: who has filled it counts on that.
+/// Pours at most `count` bytes of a pipe, all that can go without a wait: who has filled it counts on that. `size`: the other end's, if that is a pipe, too.
 fn pour_on(
     thread: &Thread,
     mask: SigSet,
     ends: [Place; 2],
-    [count, mut room]: [u64; 2],
+    (count, size): (u64, Option<u64>),
     by: &mut [u8],
 ) -> i64 {
     let ([from, to], held) = (ends, uninterruptible::mask(thread, mask));
-    let is_pipe = || call(thread, held, nr::FCNTL, [from.fd, F_GETPIPE_SZ, 0, 0, 0, 0]) > 0;
-    let mut done: u64 = 0;
+    let (mut done, mut room) = (0, 0);
     loop {
-        let most = (count - done).min(room).min(by.len() as u64);
+        let left = count - done;
+        if room == 0 {
+            room = if left <= PIPE_BUF as u64 { left } else { to.room(thread, held, size) };
+        }
+        let most = left.min(room).min(by.len() as u64);
         let got = match pour(thread, mask, ends, most, by) {
             got @ 1.. => got.unsigned_abs(),
             _ if done > 0 => return done.cast_signed(),
             failed => return failed,
         };
-        let is_first = done == 0;
         (done, room) = (done + got, room - got);
         let goes_on = got == most
             && done < count
             && thread.first_noted().is_none()
             && !is_signalled(thread, mask)
             && from.is_ready(thread, held, poll::POLLIN)
-            && (room > 0 || to.is_ready(thread, held, poll::POLLOUT))
-            && (!is_first || is_pipe());
+            && (room > 0 || to.is_ready(thread, held, poll::POLLOUT));
         if !goes_on {
             return done.cast_signed();
-        }
-        if room == 0 {
-            room = to.room(thread, mask);
         }
     }
 }
@@ -370,34 +456,99 @@ fn tee(thread: &Thread, mask: SigSet, ends: [u64; 2], count: u64, flags: u64) ->
     let [from, to] = ends.map(|fd| Place { fd, at: 0 });
     with_buffer(count, TEED_BYTES_MAX, |buffer| {
         loop {
-            match wait_in_turn(thread, mask, to.fd, poll::POLLOUT, flags) {
-                1.. => {}
-                0 => continue,
-                error => return error,
+            if let error @ ..0 = wait_in_turn(thread, mask, from.fd, poll::POLLIN, flags) {
+                return error;
             }
-            let most = count.min(buffer.len() as u64);
-            let most = if most <= PIPE_BUF as u64 { most } else { most.min(to.room(thread, mask)) };
+            if let error @ ..0 = wait_for_room(thread, mask, to, true, flags) {
+                return error;
+            }
+            let free = to.pipe_size(thread, held).map_or(0, |size| to.free(thread, held, size));
+            let most = count.min(buffer.len() as u64).min(free.max(PIPE_BUF as u64));
             let (at, fd) = (buffer.as_mut_ptr() as u64, host::int_arg(from.fd));
             let got = remote::peek(thread, held, fd, [at, most]).unwrap_or_else(|| {
                 peek_here(from.fd, &mut buffer[..host::to_usize(most)])
                     .map_or_else(Errno::as_result, u64::cast_signed)
             });
-            match got {
-                // What there is room for goes before the handler: else nothing might ever go, or only some of its messages.
-                1.. => {
-                    let is_long = got.unsigned_abs() > REMOTE_BYTES_MAX;
-                    let mask = if is_long || is_signalled(thread, mask) { held } else { mask };
-                    return to.write(thread, mask, [at, got.unsigned_abs()], 0);
-                }
+            // What there is room for goes before a handler: else nothing might ever go.
+            match if got > 0 { to.offer(thread, held, [at, got.unsigned_abs()]) } else { got } {
                 EAGAIN => {}
-                end => return end,
-            }
-            let ready = wait_in_turn(thread, mask, from.fd, poll::POLLIN, flags);
-            if ready < 0 {
-                return ready;
+                result => return result,
             }
         }
     })
+}
+
+/// Reads from a pipe into a vector of so many parts, or writes of it what the pipe takes at once.
+fn vmsplice(
+    thread: &Thread,
+    mask: SigSet,
+    pipe: Place,
+    [vector, parts]: [u64; 2],
+    flags: u64,
+) -> i64 {
+    let held = uninterruptible::mask(thread, mask);
+    let status = match value_of(call(thread, held, nr::FCNTL, [pipe.fd, F_GETFL, 0, 0, 0, 0])) {
+        Ok(_) if flags & !SPLICE_F_ALL != 0 || parts > PARTS_MAX => {
+            return Errno::EINVAL.as_result();
+        }
+        Ok(status) => status,
+        Err(result) => return result,
+    };
+    let part = |index: u64| guest::read::<[u64; 2]>(GuestAddr(vector).plus(index * 16));
+    let first = match (0..parts).map(part).find(|part| !matches!(part, Ok([_, 0]))) {
+        None => return 0,
+        Some(Err(error)) => return error.as_result(),
+        Some(Ok(first)) => first,
+    };
+    if pipe.pipe_size(thread, held).is_none() {
+        return Errno::EBADF.as_result();
+    }
+    if status & O_ACCMODE == O_RDONLY {
+        return match wait_in_turn(thread, mask, pipe.fd, poll::POLLIN, flags) {
+            error @ ..0 => error,
+            _ => call(thread, mask, nr::READV, [pipe.fd, vector, parts, 0, 0, 0]),
+        };
+    }
+    when_there_is_room(thread, mask, pipe, flags, || {
+        let put = match call(
+            thread,
+            held,
+            nr::PWRITEV2,
+            [pipe.fd, vector, parts, u64::MAX, 0, RWF_NOWAIT],
+        ) {
+            EOPNOTSUPP => pipe.offer(thread, held, first),
+            put => put,
+        };
+        (put != EAGAIN).then_some(put)
+    })
+}
+
+/// Does `work` when a pipe has room, and again if that says `None`: another writer has been faster.
+fn when_there_is_room(
+    thread: &Thread,
+    mask: SigSet,
+    pipe: Place,
+    flags: u64,
+    mut work: impl FnMut() -> Option<i64>,
+) -> i64 {
+    loop {
+        if let error @ ..0 = wait_for_room(thread, mask, pipe, true, flags) {
+            return error;
+        }
+        if let Some(result) = work() {
+            return result;
+        }
+    }
+}
+
+/// As [`wait_in_turn`], to write. A pipe that nobody reads says so before anything is taken for it.
+fn wait_for_room(thread: &Thread, mask: SigSet, to: Place, is_pipe: bool, flags: u64) -> i64 {
+    let ready = wait_in_turn(thread, mask, to.fd, poll::POLLOUT, if is_pipe { flags } else { 0 });
+    if is_pipe && ready > 0 && ready & i64::from(poll::POLLERR) != 0 {
+        remote::raise(thread, SIGPIPE);
+        return Errno::EPIPE.as_result();
+    }
+    ready
 }
 
 /// The status flags that either has of two different pipes, of which the first can be read and the second written.
@@ -441,15 +592,16 @@ fn wait_in_turn(thread: &Thread, mask: SigSet, fd: u64, events: u32, flags: u64)
         let mask = if may_wait { mask } else { held };
         poll::wait_for(thread, mask, host::int_arg(fd), events, may_wait)
     };
-    let ask = |what| call(thread, held, nr::FCNTL, [fd, what, 0, 0, 0, 0]);
-    // The flag is about pipes only.
-    let is_hasty = || {
-        flags & SPLICE_F_NONBLOCK != 0 && ask(F_GETPIPE_SZ) > 0
-            || ask(F_GETFL).cast_unsigned() & O_NONBLOCK != 0
-    };
+    let status =
+        || flags_of(thread, held, fd, if events == poll::POLLIN { O_WRONLY } else { O_RDONLY });
     let ready = match wait(false) {
-        0 if is_hasty() => return EAGAIN,
-        0 => wait(true),
+        0 => match status() {
+            Ok(status) if flags & SPLICE_F_NONBLOCK != 0 || status & O_NONBLOCK != 0 => {
+                return EAGAIN;
+            }
+            Ok(_) => wait(true),
+            Err(result) => return result,
+        },
         ready => ready,
     };
     // Unlike poll(2) these calls go on after a handler.
@@ -479,8 +631,6 @@ fn pour(thread: &Thread, mask: SigSet, [from, to]: [Place; 2], count: u64, by: &
     to.advance(done.unsigned_abs());
     if got <= 0 { got } else { done }
 }
-
-const ESPIPE: i64 = -29;
 
 /// For these calls a kernel takes a file to end where it has last heard so, though another node has appended. stat(2) has it ask.
 pub(crate) fn learn_size(number: u64, args: [u64; 6]) {

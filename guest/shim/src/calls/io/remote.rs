@@ -719,7 +719,7 @@ pub(super) fn peek(thread: &Thread, mask: SigSet, fd: i32, [to, room]: [u64; 2])
 }
 
 /// The kernel would have sent this signal with an error; it comes when the guest's mask is back.
-fn raise(thread: &Thread, signal: u32) {
+pub(super) fn raise(thread: &Thread, signal: u32) {
     let _ = deliver::send_thread(&crate::signal::from_own(thread, signal, SI_USER));
 }
 

@@ -41,7 +41,7 @@ const AF_NETLINK: u8 = 16;
 const CONTROL_BYTES_MAX: usize = 4096;
 /// Most descriptors that one message carries (`SCM_MAX_FD`).
 const DESCRIPTORS_MAX: usize = 253;
-const AF_UNIX: u32 = 1;
+pub(crate) const AF_UNIX: u32 = 1;
 const SCM_RIGHTS: u32 = 1;
 const SCM_CREDENTIALS: u32 = 2;
 const CMSG_HEADER_BYTES: usize = 16;

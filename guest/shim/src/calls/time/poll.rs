@@ -23,7 +23,7 @@ pub(crate) const POLLIN: u32 = 1;
 const POLLPRI: u32 = 2;
 pub(crate) const POLLOUT: u32 = 4;
 pub(crate) const POLLERR: u32 = 8;
-const POLLHUP: u32 = 16;
+pub(crate) const POLLHUP: u32 = 16;
 /// Bytes of `struct pollfd`, and where its events are.
 const MEMBER_BYTES: u64 = 8;
 const EVENTS_AT: u64 = 4;
