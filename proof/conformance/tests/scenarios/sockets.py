@@ -80,13 +80,15 @@ def refused():
 
 
 def rare():
-    """connect(2) a second time, names that the kernel chooses, packets in a pipe, a memfd that is mapped elsewhere and then sealed."""
+    """connect(2) a second time, names that the kernel chooses, packets in a pipe, accept(2) of what does not listen, a memfd that is mapped elsewhere and then sealed."""
     listener, client = socket.create_server(("127.0.0.1", 0)), socket.socket()
     client.setblocking(False), client.connect_ex(listener.getsockname()), select.select([], [client], [])
     behind, here, (read, write), memory = socket.socket(socket.AF_UNIX), socket.socket(socket.AF_UNIX), os.pipe2(os.O_DIRECT), os.memfd_create("m", os.MFD_ALLOW_SEALING)
     here.bind(""), here.listen(), os.write(memory, b"abc")
     move()
     print([errno.errorcode.get(client.connect_ex(listener.getsockname())) for _ in range(2)])
+    libc = ctypes.CDLL(None, use_errno=True)
+    print([(libc.accept(fd, None, None), ctypes.get_errno()) for fd in (read, write, behind.fileno())])
     behind.bind(""), behind.listen()
     print([socket.socket(socket.AF_UNIX).connect_ex(server.getsockname()) for server in (here, behind)])
     os.write(write, b"ab"), os.write(write, b"cd")

@@ -274,7 +274,11 @@ impl Node {
         flags: i32,
         cancelled: &Notify,
     ) -> Result<Done> {
-        let waiting = Waiting::to_read(object, cancelled).for_socket();
+        let mut waiting = Waiting::to_read(object, cancelled).for_socket();
+        if sockopt::socket_acceptconn(&object.original) != Ok(true) {
+            // It fails, and need not become ready for that.
+            waiting = waiting.at_once();
+        }
         const READY: u16 = 0x1 | 0x8 | 0x10;
         let is_nonblocking = flags & NONBLOCKING != 0;
         // accept(2) has no flag not to wait.
