@@ -6,12 +6,12 @@
 
 use super::pipe_ends::Link;
 use crate::host;
+use crate::remote::home::watch::{IN, ready_now};
 use crate::remote::image::capture::{Capture, Unmovable, access, is_anonymous, path_of};
 use crate::remote::image::fdinfo;
 use dunix_linux::kcmp;
 use dunix_wire::processes::image::{DescriptorKind, KnownAs};
 use rustix::fs::{OFlags, Stat};
-use rustix::io::ioctl_fionread;
 use std::os::fd::{AsFd, OwnedFd};
 
 /// What a process has read or written at this node if it is such a stage, or by how many calls (proc_pid_io(5)).
@@ -56,11 +56,7 @@ impl Capture {
             // It is about to become a program that stays there.
             (0, OFlags::RDONLY) | (1, OFlags::WRONLY) if wish.pins => true,
             // A reader's relay does not follow it further; the fabric by itself moves a process only a few times.
-            (0, OFlags::RDONLY) => {
-                wish.if_welcome
-                    && ioctl_fionread(fd).is_ok_and(|bytes| bytes > 0)
-                    && is_much(MUCH_READ)
-            }
+            (0, OFlags::RDONLY) => wish.if_welcome && ready_now(fd) & IN != 0 && is_much(MUCH_READ),
             (1, OFlags::WRONLY) => is_much(MUCH_WRITTEN),
             _ => false,
         }
