@@ -6,7 +6,7 @@ use super::{
     stats::{Ratio, Series},
 };
 use crate::{interrupt, source::Scratch};
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow, bail};
 use std::{fs, path::Path, thread, time::Instant};
 
 const RUNS: usize = 5;
@@ -38,7 +38,8 @@ impl Figures {
 pub(super) fn measure(binaries: &Path, scratch: &Scratch) -> Result<Vec<Ratio>> {
     // Where programs of the fabric find it.
     let program = scratch.path().join(peers::PROGRAM);
-    fs::copy(binaries.join(peers::PROGRAM), &program)?;
+    let built = binaries.join(peers::PROGRAM);
+    fs::copy(&built, &program).with_context(|| format!("copying {}", built.display()))?;
     let program = program.to_string_lossy();
     let mut ratios = over(binaries, &program, ("tls", "TLS"), &[])?;
     ratios.extend(over(binaries, &program, ("tcp", "TCP, trusted link"), &["--trust-link"])?);
