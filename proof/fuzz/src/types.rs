@@ -69,7 +69,7 @@ decodable! {
     wire::quotas: { Amount Quota QuotaChange }
     admin: {
         CheckpointRequest CheckpointOutcome Checkpointed RestoreRequest AdminError ErrorKind Event
-        EventKind Request ClientFrame ServerFrame NodeInfo Traffic NodeState ProcessInfo
+        EventKind Request ClientFrame ServerFrame NodeInfo AbsentNode Traffic NodeState ProcessInfo
         ProcessState Explanation DescriptorInfo MoveRequest MoveOutcome Moved MoveRefused NodeConfig
         Root PeerCall PeerReply SubscribeEvents Answering RunRequest Placement TerminalSize Stream Direction ExitStatus
         KillTarget VolumeRequest VolumeInfo VolumeSource LimitRequest LimitInfo QuotaRequest QuotaInfo

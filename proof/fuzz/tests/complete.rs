@@ -42,6 +42,8 @@ fn every_type_that_can_be_decoded_has_a_target() {
     let mut listed: Vec<&str> = dunix_fuzz::DECODABLE.iter().map(|(name, _)| *name).collect();
     declared.sort_unstable();
     listed.sort_unstable();
+    let missing: Vec<_> = declared.iter().filter(|name| !listed.contains(&name.as_str())).collect();
+    assert!(missing.is_empty(), "add to proof/fuzz/src/types.rs: {missing:?}");
     assert_eq!(listed, declared, "proof/fuzz/src/types.rs (left) and the sources (right)");
 }
 
