@@ -14,6 +14,9 @@ pub const SO_ACCEPTCONN: u64 = 30;
 pub const SO_PROTOCOL: u64 = 38;
 pub const SO_DOMAIN: u64 = 39;
 
+// Values of `SO_DOMAIN`.
+pub const AF_UNIX: u32 = 1;
+
 // Values of `SO_TYPE`.
 pub const SOCK_STREAM: u32 = 1;
 pub const SOCK_DGRAM: u32 = 2;

@@ -27,8 +27,8 @@ use dunix_shim_core::fcntl::{F_GETFL, F_SETFD, F_SETFL, O_NONBLOCK};
 use dunix_shim_core::io::PARTS_MAX;
 use dunix_shim_core::signal::SigSet;
 use dunix_shim_core::socket::{
-    MESSAGE_BYTES, MSG_ERRQUEUE, MSG_FASTOPEN, SO_DOMAIN, SO_PASSCRED, SO_PEERCRED, SO_PROTOCOL,
-    SOL_SOCKET,
+    AF_UNIX, MESSAGE_BYTES, MSG_ERRQUEUE, MSG_FASTOPEN, SO_DOMAIN, SO_PASSCRED, SO_PEERCRED,
+    SO_PROTOCOL, SOL_SOCKET,
 };
 use dunix_shim_core::stat::FileType;
 use dunix_shim_core::{Errno, nr};
@@ -41,7 +41,6 @@ const AF_NETLINK: u8 = 16;
 const CONTROL_BYTES_MAX: usize = 4096;
 /// Most descriptors that one message carries (`SCM_MAX_FD`).
 const DESCRIPTORS_MAX: usize = 253;
-pub(crate) const AF_UNIX: u32 = 1;
 const SCM_RIGHTS: u32 = 1;
 const SCM_CREDENTIALS: u32 = 2;
 const CMSG_HEADER_BYTES: usize = 16;

@@ -15,7 +15,7 @@ use crate::thread::Thread;
 use dunix_shim_core::fcntl::{F_GETFL, O_NONBLOCK};
 use dunix_shim_core::signal::DEAF;
 use dunix_shim_core::socket::{
-    MSG_DONTWAIT, SO_DOMAIN, SO_RCVTIMEO, SO_SNDTIMEO, SO_TYPE, SOCK_STREAM, SOL_SOCKET,
+    AF_UNIX, MSG_DONTWAIT, SO_DOMAIN, SO_RCVTIMEO, SO_SNDTIMEO, SO_TYPE, SOCK_STREAM, SOL_SOCKET,
 };
 use dunix_shim_core::time::Time;
 use dunix_shim_core::{Errno, nr};
@@ -211,7 +211,6 @@ const EINPROGRESS: i64 = -115;
 
 /// What the call answers when its time is over.
 fn when_over(thread: &Thread, request: &Request) -> i64 {
-    const AF_UNIX: u32 = 1;
     let fd = request.args[0];
     match request.nr {
         nr::CONNECT if option(thread, fd, SO_DOMAIN) != Some(AF_UNIX) => EINPROGRESS,

@@ -14,7 +14,6 @@ use super::{
 };
 use crate::arch::gadget;
 use crate::calls::io::remote;
-use crate::calls::net::socket::AF_UNIX;
 use crate::calls::time::poll::{self, POLLERR, POLLHUP, POLLIN, POLLOUT};
 use crate::calls::time::{timeouts, uninterruptible};
 use crate::guest::{self, GuestAddr};
@@ -25,7 +24,7 @@ use dunix_shim_core::fcntl::{
 };
 use dunix_shim_core::io::{PARTS_MAX, RWF_NOWAIT};
 use dunix_shim_core::signal::{DEAF, SIGPIPE, SigSet};
-use dunix_shim_core::socket::SO_DOMAIN;
+use dunix_shim_core::socket::{AF_UNIX, SO_DOMAIN};
 use dunix_shim_core::stat::FileType;
 use dunix_shim_core::{Errno, nr};
 
