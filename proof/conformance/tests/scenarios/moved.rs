@@ -485,6 +485,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     }),
     Scenario::new("relayed_bytes_are_no_errors", |lab| odd(lab, "errors")),
     Scenario::new("streams_left_behind_do_not_seek", |lab| odd(lab, "unseekable")),
+    Scenario::new("counters_left_behind_refuse_at_once", |lab| odd(lab, "misused")),
     Scenario::new("pipes_left_behind_are_teed", |lab| odd(lab, "teed")),
     Scenario::new("wide_pipes_are_emptied_at_once", |lab| odd(lab, "emptied")),
     Scenario::new("copies_from_afar_wait_as_they_do_here", |lab| {

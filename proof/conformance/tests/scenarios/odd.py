@@ -318,6 +318,15 @@ def unseekable():
         print(attempt(fcntl.ioctl, fd, 0x5401, bytes(64)), [attempt(os.lseek, fd, 0, whence) for whence in (0, 4, 5)])
     os.write(tell, b'.'), os.waitpid(child, 0)
 
+def misused():
+    """read(2) and write(2) that counters and inotify refuse, which have stayed behind and are not ready for them."""
+    empty, full, timer, queue = os.eventfd(0), os.eventfd(0), LIBC.timerfd_create(time.CLOCK_MONOTONIC, 0), LIBC.inotify_init()
+    os.eventfd_write(full, (1 << 64) - 2)
+    with away():
+        print([attempt(os.read, fd, count) for fd in (empty, timer) for count in (0, 1, 7)])
+        print([attempt(os.write, fd, bytes(count)) for fd in (full, timer, queue) for count in (0, 1, 7)])
+        print([attempt(os.write, fd, bytes(8)) for fd in (timer, queue)])
+
 def teed():
     """tee(2) from, to and between pipes that have stayed behind: it takes nothing, and waits unless it is told not to."""
     def tee(source, sink, count=1 << 30, flags=0):

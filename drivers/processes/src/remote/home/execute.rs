@@ -561,6 +561,17 @@ fn is_inotify(object: &Object) -> bool {
     path_of(object.original.as_fd()).is_ok_and(|link| link == b"anon_inode:inotify")
 }
 
+/// Whether the kernel refuses to read, or write, so many bytes of a queue before it would wait (eventfd(2), timerfd_create(2), inotify(7)).
+fn is_refused(object: &Object, is_write: bool, bytes: usize) -> bool {
+    let is_short = bytes < size_of::<u64>();
+    match path_of(object.original.as_fd()).as_deref() {
+        Ok(b"anon_inode:[eventfd]") => is_short,
+        Ok(b"anon_inode:[timerfd]") => is_write || is_short,
+        Ok(b"anon_inode:inotify") => is_write,
+        _ => false,
+    }
+}
+
 /// A file: calls do not wait, and its offset lock is the kernel's.
 pub(super) fn on_file(object: &Object, call: CallArguments) -> Result<Done> {
     match call {
@@ -651,6 +662,8 @@ async fn read(
 ) -> Result<Done> {
     let waiting = Waiting::to_read(object, cancelled);
     let mut data = vec![0; (bytes as usize).min(CALL_BYTES_MAX)];
+    let is_refused = what == RemoteKind::Queue && is_refused(object, false, data.len());
+    let waiting = if is_refused { waiting.at_once() } else { waiting };
     let rule = Rule::of(object, what).filter(|_| waiting.waits());
     let waiting = match rule {
         Some(Rule::Within(span)) => waiting.within(span),
@@ -729,6 +742,8 @@ async fn write(
     cancelled: &Notify,
 ) -> Result<Done> {
     let waiting = Waiting::to_write(object, cancelled);
+    let is_refused = what == RemoteKind::Queue && is_refused(object, true, data.len());
+    let waiting = if is_refused { waiting.at_once() } else { waiting };
     // A terminal keeps other writers out for as long as one waits in the kernel, and no longer.
     if matches!(what, RemoteKind::Terminal { .. }) && waiting.waits() && data.len() > 1 {
         let (object, data) = (object.clone(), data.to_vec());
