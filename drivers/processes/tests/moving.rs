@@ -44,7 +44,7 @@ fn main() {
 
 async fn everything(nodes: [&Processes; 2]) {
     let wanted = std::env::args().nth(1).filter(|word| !word.starts_with("--")).unwrap_or_default();
-    let times = std::env::args().nth(2).map_or(10, |times| times.parse().unwrap());
+    let times = std::env::args().nth(2).and_then(|times| times.parse().ok()).unwrap_or(10);
     // First: no shell is ready yet.
     if "restore".contains(&wanted) {
         a_restore_is_given_up_at_any_step(nodes).await;

@@ -1,6 +1,7 @@
 //! Runs scenarios over two labs side by side, which are taken down whatever happens, and prints what libtest would print.
 
 use crate::{Lab, is_full};
+use clap::Parser;
 use std::{
     process::ExitCode,
     sync::{
@@ -48,14 +49,50 @@ impl Scenario {
     }
 }
 
-/// Runs the scenarios whose names contain one of the arguments, or all of them.
+/// Runs scenarios in labs. The options are those of libtest.
+#[derive(Parser)]
+struct Choice {
+    /// Those whose names contain one of these; without any, all
+    filters: Vec<String>,
+    /// Not those whose names contain this
+    #[arg(long, value_name = "FILTER")]
+    skip: Vec<String>,
+    /// Filters are whole names
+    #[arg(long)]
+    exact: bool,
+    /// The long ones, too
+    #[arg(long)]
+    include_ignored: bool,
+    /// Only the long ones
+    #[arg(long, conflicts_with = "include_ignored")]
+    ignored: bool,
+    /// Name them, and run none
+    #[arg(long)]
+    list: bool,
+    /// What cargo gives to every test program of a workspace, and has no effect here.
+    #[arg(long, short, hide = true, action = clap::ArgAction::Count)]
+    #[arg(aliases = ["nocapture", "no-capture", "show-output"])]
+    quiet: u8,
+    #[arg(long, hide = true, aliases = ["color", "format"])]
+    test_threads: Vec<String>,
+}
+
+impl Choice {
+    fn takes(&self, scenario: &Scenario) -> bool {
+        let name = scenario.name;
+        let fits =
+            |filter: &String| if self.exact { name == filter } else { name.contains(filter) };
+        (self.filters.is_empty() || self.filters.iter().any(fits))
+            && !self.skip.iter().any(fits)
+            && (!self.ignored || scenario.ignored.is_some())
+    }
+}
+
+/// Runs the scenarios that the arguments choose (`--help`).
 pub fn main(scenarios: &[Scenario], nodes: usize) -> ExitCode {
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let flag = |name: &str| arguments.iter().any(|argument| argument == name);
-    let filters: Vec<&String> = arguments.iter().filter(|text| !text.starts_with('-')).collect();
-    let chosen = |s: &&Scenario| filters.is_empty() || filters.iter().any(|f| s.name.contains(*f));
-    let chosen: Vec<&Scenario> = scenarios.iter().filter(chosen).collect();
-    if flag("--list") {
+    let choice = Choice::parse();
+    let chosen: Vec<&Scenario> = scenarios.iter().filter(|it| choice.takes(it)).collect();
+    if choice.list {
         chosen.iter().for_each(|scenario| println!("{}: test", scenario.name));
         return ExitCode::SUCCESS;
     }
@@ -111,4 +148,30 @@ fn finish(passed: usize, failed: usize, ignored: usize, time: Duration) -> ExitC
         time.as_secs_f64()
     );
     if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn scenarios_are_chosen_as_by_libtest() {
+        let scenarios = [
+            Scenario::new("pipe", |_| Ok(())),
+            Scenario::new("pipes_move", |_| Ok(())),
+            Scenario::long("files_move", |_| Ok(())),
+        ];
+        for (arguments, names) in [
+            ("--test-threads 1 --nocapture -q --color=never", "pipe pipes_move files_move"),
+            ("pipes files", "pipes_move files_move"),
+            ("--exact pipe", "pipe"),
+            ("move --skip files", "pipes_move"),
+            ("--ignored", "files_move"),
+        ] {
+            let choice =
+                Choice::parse_from(["conformance"].into_iter().chain(arguments.split(' ')));
+            let taken = scenarios.iter().filter(|it| choice.takes(it));
+            assert_eq!(taken.map(|it| it.name).collect::<Vec<_>>().join(" "), names, "{arguments}");
+        }
+    }
 }

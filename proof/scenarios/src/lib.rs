@@ -23,7 +23,7 @@ use std::{fmt::Write, fs, path::Path};
 /// Whether what takes long is wanted, too: `cargo xtask test --full`.
 #[must_use]
 pub fn is_full() -> bool {
-    std::env::args().any(|argument| argument == "--include-ignored")
+    std::env::args().any(|argument| argument == "--include-ignored" || argument == "--ignored")
 }
 
 /// Chooses how much a test does, such as rounds or seeds.
