@@ -485,6 +485,14 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     }),
     Scenario::new("relayed_bytes_are_no_errors", |lab| odd(lab, "errors")),
     Scenario::new("streams_left_behind_do_not_seek", |lab| odd(lab, "unseekable")),
+    Scenario::new("last_changes_of_who_lets_go_move_along", |lab| {
+        parting(lab, "near pair shutdown counter flags")
+    }),
+    Scenario::long("any_last_change_moves_along", |lab| {
+        let kinds = "pair shutdown pipe counter flags timer offset lock contents";
+        parting(lab, &format!("near {kinds} member mapping"))?;
+        parting(lab, &format!("afar {kinds}"))
+    }),
     Scenario::new("counters_left_behind_refuse_at_once", |lab| odd(lab, "misused")),
     Scenario::new("pipes_left_behind_are_teed", |lab| odd(lab, "teed")),
     Scenario::new("wide_pipes_are_emptied_at_once", |lab| odd(lab, "emptied")),
@@ -565,6 +573,10 @@ pub(super) fn same_here(lab: &Lab, program: &str, case: &str) -> Verdict {
 
 fn unnamed(lab: &Lab, case: &str) -> Verdict {
     same_here(lab, include_str!("unnamed.py"), case)
+}
+
+fn parting(lab: &Lab, case: &str) -> Verdict {
+    same_here(lab, include_str!("parting.py"), case)
 }
 
 fn jammed(lab: &Lab, case: &str) -> Verdict {

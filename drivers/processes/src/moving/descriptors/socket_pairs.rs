@@ -53,12 +53,12 @@ const OPTION_BYTES: u32 = 16;
 
 /// The ends of a pair that processes have, by number; one if the other has been closed.
 #[derive(Debug)]
-pub(super) struct Pair(Vec<(u32, PairedSocket)>);
+pub(super) struct Pair(Vec<u32>);
 
 impl Pair {
     /// Whether a link in `/proc/PID/fd` is one of its ends.
     pub(super) fn has(&self, link: &[u8]) -> bool {
-        number_of(link).is_some_and(|number| self.0.iter().any(|(end, _)| *end == number))
+        number_of(link).is_some_and(|number| self.0.contains(&number))
     }
 }
 
@@ -78,13 +78,12 @@ pub(super) fn peers_of<'a>(
 
 /// Finds the pairs among sockets: with both ends, or one whose peer has been closed.
 pub(super) fn pairs_among(sockets: &BTreeMap<u32, PairedSocket>) -> Vec<Pair> {
-    let pair = |(&number, &socket): (&u32, &PairedSocket)| match socket.peer {
+    let pair = |(&number, socket): (&u32, &PairedSocket)| match socket.peer {
         _ if socket.has_name => None,
-        0 => Some(Pair(vec![(number, socket)])),
+        0 => Some(Pair(vec![number])),
         // Each is found once.
         peer if number < peer => {
-            let other = sockets.get(&peer).filter(|other| !other.has_name)?;
-            Some(Pair(vec![(number, socket), (peer, *other)]))
+            sockets.get(&peer).filter(|other| !other.has_name).map(|_| Pair(vec![number, peer]))
         }
         _ => None,
     };
@@ -105,7 +104,7 @@ impl Pairs {
         let (mut pairs, mut bytes) = (Pairs::default(), 0);
         for Pair(ends) in opened.pairs().iter().take(PAIRS_MAX) {
             // One that cannot be looked at stays.
-            let taken = ends.iter().map(|end| take(node, host_pids, opened, end.0));
+            let taken = ends.iter().map(|end| take(node, host_pids, opened, *end));
             let Some(taken) = taken.collect::<Option<Vec<OwnedFd>>>() else { continue };
             let Ok(Some(image)) = describe(node, ends, &taken) else { continue };
             bytes += image.ends.iter().flatten().map(|end| end.content.len()).sum::<usize>();
@@ -113,7 +112,7 @@ impl Pairs {
                 break;
             }
             let at = u32::try_from(pairs.described.len()).unwrap_or(u32::MAX);
-            for ((number, _), is_second) in ends.iter().zip([false, true]) {
+            for (number, is_second) in ends.iter().zip([false, true]) {
                 pairs.by_inode.insert((*number).into(), (at, is_second));
             }
             pairs.described.push(image);
@@ -146,18 +145,17 @@ pub(super) fn take(
     is_theirs.then_some(socket)
 }
 
-/// Describes a pair; none if it is to stay.
-fn describe(
-    node: &Node,
-    ends: &[(u32, PairedSocket)],
-    taken: &[OwnedFd],
-) -> Result<Option<PairImage>, Errno> {
+/// Describes a pair that nobody else has; none if it is to stay.
+fn describe(node: &Node, ends: &[u32], taken: &[OwnedFd]) -> Result<Option<PairImage>, Errno> {
     let Some(first) = taken.first() else { return Ok(None) };
     let kind = sockopt::socket_type(first)?;
-    let mut images = [None, None];
-    for ((image, (number, state)), socket) in images.iter_mut().zip(ends).zip(taken) {
+    let (mut images, diag) = ([None, None], SocketDiag::open()?);
+    for ((image, number), socket) in images.iter_mut().zip(ends).zip(taken) {
+        // Anew: who has let go of it since the pair was found may have written to it first.
+        let Some(state) = diag.look(*number)? else { return Ok(None) };
         let flags = fcntl_getfl(socket)?;
         if flags.contains(OFlags::ASYNC)
+            || state.has_name
             || node.heralds.own(socket)
             || sockopt::socket_passcred(socket)?
             || peer_has_name(socket)
@@ -167,7 +165,7 @@ fn describe(
         {
             return Ok(None);
         }
-        let Some(content) = content_of(socket, kind, state)? else { return Ok(None) };
+        let Some(content) = content_of(socket, kind, &state)? else { return Ok(None) };
         let (number, stat) = (node.arena.shown_number((*number).into()), fstat(socket)?);
         // It is what is left of a connection, whose names its node can ask for.
         if node.look(|state| state.has_relay((stat.st_dev, stat.st_ino))) {

@@ -245,11 +245,13 @@ impl Look<'_> {
         if self.only_holders(open, is_it, is_away).is_none() {
             return Err(Unfit("a file without a name that other processes may have"));
         }
-        let bytes = self.found.copied_bytes.saturating_add(open.stat.st_size.cast_unsigned());
+        // Anew: who has let go of it meanwhile may have made it longer.
+        let stat = fstat(&open.fd)?;
+        let bytes = self.found.copied_bytes.saturating_add(stat.st_size.cast_unsigned());
         if bytes > self.room_bytes {
             return Err(Unfit("a file without a name that is too large to come back as memory"));
         }
-        if !self.objects.add_copy(node, &open.fd, &open.stat, open.link)? {
+        if !self.objects.add_copy(node, &open.fd, &stat, open.link)? {
             return Err(Unfit(TOO_MANY));
         }
         self.found.copied_bytes = bytes;

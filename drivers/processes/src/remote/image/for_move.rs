@@ -312,8 +312,9 @@ impl Capture {
         if let Some(what) = bound_object(&name) {
             return Err(unmovable(what));
         }
-        let (flags, info) = (fcntl_getfl(fd)?.bits(), fdinfo::of(self.host_pid, number)?);
+        // Asked first: who shares it may change it and end at any time.
         let is_alone = self.is_alone_with(number, fd);
+        let (flags, info) = (fcntl_getfl(fd)?.bits(), fdinfo::of(self.host_pid, number)?);
         match name.as_slice() {
             // It has no state but its mask: what is read is the reader's own.
             b"anon_inode:[signalfd]" => {
