@@ -11,7 +11,7 @@
 //! 0x5680_0000_0000  end of the reserved range   END
 //! ```
 //! All that a process of one thread has lies in the first 2 MiB, which one page of the kernel's page tables covers: each
-//! further one costs every fork, exec and exit some microseconds.
+//! further one costs every fork, exec and exit some microseconds. The rest is unmapped, until a guest reserves so much that the kernel might give it away.
 //!
 //! ThreadSanitizer and MemorySanitizer take nearly all addresses for themselves, and end a program that has anything mapped there. What
 //! all their versions leave to it is where the kernel puts programs, libraries and stacks, and a little around the first. This is the end

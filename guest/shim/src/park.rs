@@ -7,7 +7,7 @@
 
 use crate::arch::switch;
 use crate::calls::mm::mempolicy::{self, Policy};
-use crate::calls::mm::{aio, memory, pkeys, spread};
+use crate::calls::mm::{aio, fence, memory, pkeys, spread};
 use crate::calls::task::exec;
 use crate::calls::time::cpu_time;
 use crate::doorbell::{ring_raw, slot};
@@ -49,7 +49,7 @@ fn while_asked(thread: &Thread, mask: SigSet) {
             return;
         }
         if let Err(error) = script::map() {
-            report::line("cannot park", "errno", u64::from(error.get()));
+            report::log("cannot park", "errno", u64::from(error.get()));
             return;
         }
         let record = describe(thread);
@@ -64,6 +64,7 @@ fn while_asked(thread: &Thread, mask: SigSet) {
         // SAFETY: the thread's own record; `parked` returns when the thread goes on.
         unsafe { switch::park(record, parked) };
         aio::await_rings();
+        fence::keep_up();
         siblings::note(thread);
         cpu_time::settle(thread);
         policy.iter().for_each(Policy::set);

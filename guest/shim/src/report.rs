@@ -36,6 +36,18 @@ pub(crate) fn unsupported(call: &str) {
 /// Writes `dunix-shim: what: detail number` to standard error, in one write.
 pub(crate) fn line(what: &str, detail: &str, number: u64) {
     let mut text = [0u8; COMPLAINT_BYTES_MAX];
+    let at = log_by(&mut text, what, detail, number);
+    text[at] = b'\n';
+    host::write_all(2, &text[..=at]);
+}
+
+/// The same to the node's log alone, of what the program is not to notice.
+pub(crate) fn log(what: &str, detail: &str, number: u64) {
+    log_by(&mut [0; COMPLAINT_BYTES_MAX], what, detail, number);
+}
+
+/// Returns how long the text is.
+fn log_by(text: &mut [u8; COMPLAINT_BYTES_MAX], what: &str, detail: &str, number: u64) -> usize {
     let mut at = 0;
     for part in ["dunix-shim: ", what, ": ", detail, " "] {
         let room = text.len().saturating_sub(at + 24);
@@ -49,6 +61,5 @@ pub(crate) fn line(what: &str, detail: &str, number: u64) {
     if answer == Errno::ENOSYS.as_result() && !has_daemon() && filter::has_boot_socket() {
         host::write_all(BOOT_FD, &text[..at]);
     }
-    text[at] = b'\n';
-    host::write_all(2, &text[..=at]);
+    at
 }

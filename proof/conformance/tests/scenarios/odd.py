@@ -1,6 +1,6 @@
 """Moves of who has odd names, directories and descriptors."""
-import ctypes, errno, fcntl, json, mmap, os, select, shutil, signal, socket, struct, subprocess, sys, threading, time
-from nodes import IS_FABRIC, attempt, away, move, next_node, node, stays, until_asleep
+import ctypes, errno, fcntl, itertools, json, mmap, os, resource, select, shutil, signal, socket, struct, subprocess, sys, threading, time
+from nodes import IS_FABRIC, SHIM, attempt, away, move, next_node, node, stays, until_asleep
 
 LIBC = ctypes.CDLL(None, use_errno=True)
 IN_CREATE, PAGE = 0x100, 4096
@@ -256,6 +256,27 @@ def noticed():
     move()
     open('watched/new', 'w').close()
     print(signal.sigtimedwait([signal.SIGIO], 20) is not None, fcntl.fcntl(queue, fcntl.F_GETOWN) == os.getpid())
+
+def vast():
+    """mmap(2): whoever reserves more than lies above the shim gets memory that is his, in large and in small pieces, also after moves."""
+    LIBC.mmap.restype, size = ctypes.c_long, ctypes.c_size_t
+    def reserve(count): return LIBC.mmap(None, size(count), 0, mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS, -1, size(0))
+    def is_usable(at): return LIBC.mprotect(size(at), size(PAGE), 3) == 0 and ctypes.memset(at, ctypes.string_at(at, 1)[0] + 1, 1) == at
+    marked = []
+    for _ in range(3):
+        for count in 1 << 40, 8 << 30, 64 << 20, 512 << 10, PAGE:
+            # From the top downwards, so the last ones are next to the shim.
+            pieces = list(itertools.takewhile(lambda at: at >= SHIM, iter(lambda: reserve(count), -1)))
+            marked += pieces[-2:]
+        print(all(map(is_usable, marked)))
+        (thread := threading.Thread(target=move)).start(), thread.join()
+    print(ctypes.string_at(marked[0], 1), all(ctypes.string_at(at, 1)[0] for at in marked))
+
+def exhausted():
+    """Who may map nothing more cannot move, and hears nothing of it."""
+    if (child := os.fork()) == 0:
+        os.dup2(1, 2), resource.setrlimit(resource.RLIMIT_AS, (0, 0)), signal.pause()
+    until_asleep(child), stays(b'', child), os.kill(child, signal.SIGKILL), print(os.wait()[1])
 
 def memory_files():
     """memfd_create(2): one that is open for writing only stays so, and keeps its size, bytes and seals."""

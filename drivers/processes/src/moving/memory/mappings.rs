@@ -3,6 +3,7 @@
 //! Refuses: devices, and what only this node's kernel has. Whom it shares memory with is [`crate::moving::sharing::sharers`]' to find.
 
 use super::draft::Draft;
+use super::pages::is_shims;
 use super::smaps::{self, Area};
 use crate::moving::process::freeze::host_or_end;
 use crate::moving::sharing::objects::Objects;
@@ -43,7 +44,7 @@ pub(crate) struct Look {
 pub(crate) const OWN: [Range<u64>; 3] = [
     layout::BASE..layout::DATA_START,
     layout::ARENA_START..layout::THREADS_START,
-    layout::SCRIPT_START..layout::ARRIVAL_END,
+    layout::SCRIPT_START..layout::END,
 ];
 /// The shim's data.
 pub(crate) const SHIM_DATA: Range<u64> = layout::DATA_START..layout::ARENA_START;
@@ -219,9 +220,10 @@ impl Known {
     }
 }
 
-/// Whether every process has it there, so that it never travels.
+/// Whether every process has it there, or its shim only covers a hole by it, so that it never travels.
 fn is_everybodys(area: &Area) -> bool {
-    area.start >= USER_END || OWN.iter().any(|own| own.contains(&area.start))
+    let is_cover = area.protection == 0 && is_shims(area.start);
+    area.start >= USER_END || is_cover || OWN.iter().any(|own| own.contains(&area.start))
 }
 
 struct Describer<'a> {

@@ -94,6 +94,9 @@ pub(crate) fn try_handle(number: u64, args: [u64; 6]) -> Option<Answer> {
     if number == nr::MADVISE && host::uint_arg(args[2]) == MADV_WIPEONFORK {
         IS_WIPED.store(true, Ordering::Relaxed);
     }
+    if number == nr::MMAP {
+        super::fence::expect(args);
+    }
     if leaves_mark(number, &args) {
         IS_MARKED.store(true, Ordering::Relaxed);
     }

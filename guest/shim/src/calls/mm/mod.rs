@@ -1,6 +1,7 @@
 //! Memory: mappings, what processes share, and the locks and rings that lie in it.
 //!
 //! - [`memory`] - mapping calls, and the reserved range
+//! - [`fence`] - keeps the kernel from giving that range away
 //! - [`pkeys`] - protection keys
 //! - [`mempolicy`] - NUMA policies
 //! - [`shared_memory`] - shared memory of other nodes
@@ -11,6 +12,7 @@
 //! - [`aio`] - contexts of io_setup(2)
 
 pub(crate) mod aio;
+pub(crate) mod fence;
 pub(super) mod ipc;
 pub(crate) mod memory;
 pub(crate) mod mempolicy;
