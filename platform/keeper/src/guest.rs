@@ -13,7 +13,7 @@ use dunix_guest_abi::doorbell::BOOT_FD;
 use dunix_guest_abi::signal::MOVE_SIGNAL;
 use dunix_linux::{Errno, child, identity, signal, treatment};
 use dunix_wire::processes::Treatment;
-use rustix::fs::{Mode, OFlags, SeekFrom};
+use rustix::fs::{Mode, OFlags};
 use rustix::io::{FdFlags, fcntl_dupfd_cloexec};
 use rustix::process::{self, Gid, Uid};
 use rustix::thread::{self, CapabilitySet, CapabilitySets};
@@ -197,7 +197,7 @@ fn open_in_tree(file: &OpenSpec) -> Result<(), Errno> {
         return Err(Errno::STALE);
     }
     if let Some(offset) = file.offset {
-        rustix::fs::seek(&fd, SeekFrom::Start(offset))?;
+        dunix_linux::descriptors::resume_at(fd.as_fd(), offset)?;
     }
     // Its own number may be one of the wanted ones.
     let above = file.numbers.iter().copied().max().unwrap_or(0).max(EXE_FD) + 1;

@@ -1,8 +1,24 @@
-//! Descriptor numbers: placing, closing ranges, taking over inherited ones.
+//! Descriptors: placing numbers, closing ranges, taking over inherited ones, going on where another was.
 
 use crate::clone::as_errno;
+use rustix::fs::{RawDir, SeekFrom, seek};
 use rustix::io;
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd, RawFd};
+
+/// Has a description that was just opened go on at the offset of another.
+///
+/// Of a directory the start is asked for first: only there does the kernel check whether a listing that it has kept is out of date
+/// (`fuse_readdir_cached`). That may wait for its server.
+///
+/// # Errors
+/// As lseek(2).
+pub fn resume_at(file: BorrowedFd<'_>, offset: u64) -> io::Result<()> {
+    if offset != 0 {
+        // Without room it fails in any case.
+        let _ = RawDir::new(file, &mut []).next();
+    }
+    seek(file, SeekFrom::Start(offset)).map(drop)
+}
 
 /// Gives up every descriptor that the program holds except the given ones, which end at numbers
 /// 0, 1, 2... in the order given and survive an exec. For a process that is about to exec.

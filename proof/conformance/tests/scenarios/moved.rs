@@ -345,6 +345,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("half_a_write_raises_sigpipe", |lab| inherited(lab, "half_written")),
     Scenario::new("half_letters_move", |lab| odd(lab, "names")),
     Scenario::new("personalities_of_threads_move", |lab| odd(lab, "personalities")),
+    Scenario::new("listings_go_on_without_old_names", |lab| odd(lab, "relisted")),
     Scenario::new("odd_directories_are_used", |lab| odd(lab, "directories")),
     Scenario::new("absolute_names_need_no_directory", |lab| odd(lab, "homeless")),
     Scenario::new("removed_directories_have_no_names", |lab| odd(lab, "removed")),

@@ -38,6 +38,21 @@ def directories():
     descend(), shutil.copyfile('/bin/echo', 'echo'), os.chmod('echo', 0o755)
     print(attempt(subprocess.call, ['./echo', 'runs']))
 
+def relisted():
+    """getdents(2): who goes on to read a folder at another node, or is sent it there, finds no name that was gone when it was opened."""
+    def read(fd): return LIBC.syscall(217, fd, ctypes.create_string_buffer(PAGE), PAGE)
+    def emptied(folder):
+        for name in 'abc': os.makedirs(f'{folder}/{name}')
+        for name in os.listdir(folder): os.rmdir(f'{folder}/{name}')
+    def begun(folder): return (fd := os.open(folder, os.O_RDONLY), read(fd))[0]
+    emptied('moved'), move()
+    fd = begun('moved')
+    move(), move(), print(read(fd), flush=True)
+    ours, theirs = socket.socketpair()
+    emptied('sent')
+    if (child := os.fork()) == 0: move(os.getpid()), socket.send_fds(theirs, [b'.'], [begun('sent')]), os._exit(0)
+    print(read(socket.recv_fds(ours, 1, 1)[1][0])), os.waitpid(child, 0)
+
 def homeless():
     """path_resolution(7): an absolute name needs no working directory."""
     top, queue = os.getcwd(), LIBC.inotify_init1(os.O_CLOEXEC)

@@ -5,6 +5,7 @@ pub(crate) const FSTAT: u64 = 5;
 pub(crate) const FCNTL: u64 = 72;
 pub(crate) const FLOCK: u64 = 73;
 pub(crate) const LSEEK: u64 = 8;
+pub(crate) const GETDENTS64: u64 = 217;
 pub(crate) const MMAP: u64 = 9;
 pub(crate) const MPROTECT: u64 = 10;
 pub(crate) const MUNMAP: u64 = 11;

@@ -441,7 +441,7 @@ pub(crate) fn descriptors(opens: &[OpenSpec]) -> (Batch, Vec<Opened>) {
     sorted.sort_by_key(|open| open.numbers.contains(&0));
     for open in sorted {
         let before = batch.0.len();
-        let script = batch.room(5 + open.numbers.len(), open.path.len() + 8 + STAT_BYTES + 8);
+        let script = batch.room(6 + open.numbers.len(), open.path.len() + 8 + STAT_BYTES + 8);
         let (index, stat) = open_at(script, open);
         if batch.0.len() > before {
             opened.push(Opened::default());
@@ -467,7 +467,9 @@ fn open_at(script: &mut Script, open: &OpenSpec) -> (usize, Option<(u64, Meant)>
     if let Some((at, _)) = stat {
         script.must("looking at a file", FSTAT, [0, at, 0, 0, 0, 0]);
     }
-    if let Some(offset) = open.offset {
+    if let Some(offset) = open.offset.filter(|offset| *offset != 0) {
+        // As `dunix_linux::descriptors::resume_at`.
+        script.may(GETDENTS64, [0; 6]);
         script.must("seeking in a file", LSEEK, [0, offset, 0, 0, 0, 0]);
     }
     for &number in open.numbers.iter().filter(|number| **number != 0) {

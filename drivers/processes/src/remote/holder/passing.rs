@@ -28,7 +28,7 @@ use dunix_linux::waiting_call::drop_briefly;
 use dunix_linux::{Errno, Result};
 use dunix_wire::processes::DescriptorImage;
 use dunix_wire::processes::image::DescriptorKind;
-use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, SeekFrom, fstat, open, openat, openat2};
+use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, fstat, open, openat, openat2};
 use rustix::io::fcntl_dupfd_cloexec;
 use rustix::net::{AddressFamily, RecvFlags, SocketFlags, SocketType, recv, socketpair, sockopt};
 use std::collections::{BTreeMap, BTreeSet};
@@ -279,7 +279,7 @@ impl Node {
                 Err(errno) => return Err(errno),
             };
             if let Some(offset) = spec.offset {
-                rustix::fs::seek(&fd, SeekFrom::Start(offset))?;
+                dunix_linux::descriptors::resume_at(fd.as_fd(), offset)?;
             }
             for number in &spec.numbers {
                 fds.insert(*number, (fcntl_dupfd_cloexec(&fd, 0)?, is_open));
