@@ -376,6 +376,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("memory_files_for_writing_move", |lab| odd(lab, "memory_files")),
     Scenario::new("vast_reservations_spare_the_shim", |lab| odd(lab, "vast")),
     Scenario::new("who_cannot_park_is_not_told", |lab| odd(lab, "exhausted")),
+    Scenario::new("thousands_of_duplicates_move", |lab| odd(lab, "duplicated")),
     Scenario::new("deep_mappings_part_no_sharers", |lab| odd(lab, "deep_mapping")),
     Scenario::new("empty_core_filters_move", |lab| odd(lab, "no_core")),
     Scenario::new("locked_memory_grows_while_pages_come", |lab| odd(lab, "remapped")),

@@ -293,6 +293,14 @@ def exhausted():
         os.dup2(1, 2), resource.setrlimit(resource.RLIMIT_AS, (0, 0)), signal.pause()
     until_asleep(child), stays(b'', child), os.kill(child, signal.SIGKILL), print(os.wait()[1])
 
+def duplicated():
+    """dup(2): thousands of numbers of one description are that after a move, and so are those of the next file."""
+    resource.setrlimit(resource.RLIMIT_NOFILE, (4096, 4096))
+    files = [os.open(name, os.O_RDWR | os.O_CREAT) for name in 'ab']
+    numbers = [os.dup(fd) for fd in files for _ in range(1500)]
+    move()
+    print(sum(os.write(fd, b'.') for fd in numbers), [os.lseek(fd, 0, os.SEEK_CUR) for fd in files])
+
 def memory_files():
     """memfd_create(2): one that is open for writing only stays so, and keeps its size, bytes and seals."""
     both = os.memfd_create('m', os.MFD_CLOEXEC | os.MFD_ALLOW_SEALING)

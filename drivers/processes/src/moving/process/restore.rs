@@ -434,28 +434,31 @@ impl Opened {
 /// Nothing is open before. What gets the number 0 comes last.
 pub(crate) fn descriptors(opens: &[OpenSpec]) -> (Batch, Vec<Opened>) {
     let mut batch = Batch::default();
-    let mut opened = vec![Opened::default()];
+    let mut opened = Vec::new();
     let everything = u64::from(u32::MAX);
     batch.room(1, 0).must("closing all", CLOSE_RANGE, [0, everything, 0, 0, 0, 0]);
     let mut sorted: Vec<&OpenSpec> = opens.iter().collect();
     sorted.sort_by_key(|open| open.numbers.contains(&0));
     for open in sorted {
-        let before = batch.0.len();
-        let script = batch.room(6 + open.numbers.len(), open.path.len() + 8 + STAT_BYTES + 8);
-        let (index, stat) = open_at(script, open);
-        if batch.0.len() > before {
-            opened.push(Opened::default());
-        }
+        let (index, stat) = open_at(batch.room(4, open.path.len() + 8 + STAT_BYTES + 8), open);
+        opened.resize_with(batch.0.len(), Opened::default);
         if let Some(opened) = opened.last_mut() {
             opened.opens.push(index);
             opened.stats.extend(stat);
         }
+        for &number in open.numbers.iter().filter(|number| **number != 0) {
+            batch.room(1, 0).must("placing a file", DUP3, [0, int(number), 0, 0, 0, 0]);
+        }
+        if !open.numbers.contains(&0) {
+            batch.room(1, 0).must("closing a file", CLOSE, [0; 6]);
+        }
     }
     batch.room(1, 0).must("taking descriptors", NR, TAKE);
+    opened.resize_with(batch.0.len(), Opened::default);
     (batch, opened)
 }
 
-/// Opens at number 0, seeks, duplicates to the other numbers. Returns the index of the open; where its
+/// Opens at number 0, and seeks. Returns the index of the open; where its
 /// `struct stat` will be, and which file's it must be.
 fn open_at(script: &mut Script, open: &OpenSpec) -> (usize, Option<(u64, Meant)>) {
     const NOT_AGAIN: u64 = 0o100 | 0o200 | 0o1000;
@@ -471,12 +474,6 @@ fn open_at(script: &mut Script, open: &OpenSpec) -> (usize, Option<(u64, Meant)>
         // As `dunix_linux::descriptors::resume_at`.
         script.may(GETDENTS64, [0; 6]);
         script.must("seeking in a file", LSEEK, [0, offset, 0, 0, 0, 0]);
-    }
-    for &number in open.numbers.iter().filter(|number| **number != 0) {
-        script.must("placing a file", DUP3, [0, int(number), 0, 0, 0, 0]);
-    }
-    if !open.numbers.contains(&0) {
-        script.must("closing a file", CLOSE, [0; 6]);
     }
     (index, stat)
 }
