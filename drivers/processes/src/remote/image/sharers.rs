@@ -5,7 +5,7 @@
 //! before its process here has it no more, and what comes from there until a process here has it: so whoever asks about one has to
 //! ask whether it is kept, and then whether it was since the processes were looked at.
 //!
-//! Until then others may change it, and let go of it. So its state counts only if it is read after the answer that nobody else has it.
+//! Others may change a description and let go of it at any time. So its state counts only if it is read after the answer that nobody else has it.
 //!
 //! An epoll set cannot stay behind, so that doubt would keep its process. Hardly any is ever sent: until one is, none is on its way.
 //!
