@@ -282,8 +282,17 @@ fn left_names(directory: &str) -> Vec<String> {
     names.filter(|name| name_fits(name)).collect()
 }
 
+/// Makes a directory, or finds it. Janitors and sweeps remove empty ones at any time, also between the steps of that.
 pub(crate) fn make_private(path: &Path) -> io::Result<()> {
-    DirBuilder::new().recursive(true).mode(0o700).create(path)
+    const TRIES_MAX: usize = 1000;
+    let make = || DirBuilder::new().recursive(true).mode(0o700).create(path);
+    for _ in 1..TRIES_MAX {
+        match make() {
+            Err(it) if matches!(it.kind(), ErrorKind::AlreadyExists | ErrorKind::NotFound) => {}
+            outcome => return outcome,
+        }
+    }
+    make()
 }
 
 fn remove_directory(path: &Path) -> io::Result<()> {
@@ -330,6 +339,21 @@ mod tests {
     use super::*;
     use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
     use std::mem::MaybeUninit;
+
+    #[test]
+    fn a_directory_is_made_though_others_remove_it() {
+        let parent = std::env::temp_dir().join(format!("dunix-swept-{}", std::process::id()));
+        let path = parent.join("lab");
+        let made = std::thread::scope(|scope| {
+            let maker = scope.spawn(|| (0..20_000).try_for_each(|_| make_private(&path)));
+            while !maker.is_finished() {
+                let _ = [&path, &parent].map(fs::remove_dir);
+            }
+            maker.join().unwrap()
+        });
+        remove_directory(&parent).unwrap();
+        made.unwrap();
+    }
 
     #[test]
     fn a_store_is_known_for_a_labs_as_long_as_anything_is_in_it() {
