@@ -1,6 +1,7 @@
 // ptrace(2) by itself: prints what a tracer sees. The output is the same with and without the fabric.
 #define _GNU_SOURCE
 #include <errno.h>
+#include <pthread.h>
 #include <signal.h>
 #include <stdint.h>
 #include <stdio.h>
@@ -8,6 +9,7 @@
 #include <string.h>
 #include <sys/ptrace.h>
 #include <sys/reg.h>
+#include <sys/socket.h>
 #include <sys/syscall.h>
 #include <sys/uio.h>
 #include <sys/user.h>
@@ -280,6 +282,41 @@ static void endings(void) {
     }
 }
 
+// Tells its number by a socket, and executes when it is answered.
+static void *execute(void *end) {
+    pid_t own = gettid();
+    write(*(int *)end, &own, sizeof own);
+    read(*(int *)end, &own, 1);
+    execl("/bin/true", "true", NULL);
+    _exit(91);
+}
+
+// The second thread takes the first one's number by an exec, and only one of the two is traced.
+static void takeovers(void) {
+    for (int is_first_traced = 0; is_first_traced < 2; is_first_traced++) {
+        int ends[2], status;
+        socketpair(AF_UNIX, SOCK_STREAM, 0, ends);
+        fflush(stdout);
+        pid_t pid = fork(), second;
+        if (pid == 0) {
+            pthread_t thread;
+            pthread_create(&thread, NULL, execute, &ends[1]);
+            for (;;) pause();
+        }
+        read(ends[0], &second, sizeof second);
+        pid_t traced = is_first_traced ? pid : second;
+        trace(PTRACE_SEIZE, traced, 0, PTRACE_O_TRACEEXEC);
+        trace(PTRACE_INTERRUPT, traced, 0, 0);
+        say_status("before the takeover", next_stop(traced));
+        trace(PTRACE_CONT, traced, 0, 0);
+        write(ends[0], "*", 1);
+        for (pid_t found; (found = waitpid(-1, &status, __WALL)) > 0; trace(PTRACE_CONT, found, 0, 0))
+            say_status(found == pid ? "first" : "another", status);
+        printf("nobody is left %d\n", errno == ECHILD);
+        close(ends[0]), close(ends[1]);
+    }
+}
+
 int main(void) {
     setvbuf(stdout, NULL, _IOLBF, 1 << 16);
     alarm(20);
@@ -289,5 +326,6 @@ int main(void) {
     steps();
     attaching();
     endings();
+    takeovers();
     return 0;
 }

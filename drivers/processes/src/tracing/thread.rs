@@ -12,14 +12,19 @@ use dunix_linux::{Errno, Result};
 use dunix_proc_table::REAPED;
 use dunix_tracing::{Act, How, Kind, Shown, Tracee};
 use std::collections::BTreeMap;
-use std::sync::mpsc::{Receiver, Sender};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
 
 const CLD_EXITED: i32 = 1;
 const CLD_KILLED: i32 = 2;
 const CLD_DUMPED: i32 = 3;
 const CLD_TRAPPED: i32 = 4;
 const SIGCHLD: i32 = 17;
+
+/// How often waiters begin anew. A thread that executes takes the first one's number (ptrace(2)); if only one of the two is traced,
+/// the kernel wakes nobody who waits for the number that is then no tracee's.
+const WAIT_ANEW: Duration = Duration::from_millis(250);
 
 /// The thread's state.
 pub(super) struct Tracer {
@@ -57,7 +62,7 @@ pub(super) struct Record {
     /// It was stopped already when its tracer attached, who is answered when the kernel has it stand still for him.
     pub(super) is_stopped: bool,
     pub(super) attaching: Option<DoorbellCall>,
-    _waiter: Waiter,
+    waiter: Waiter,
 }
 
 /// Begins.
@@ -73,8 +78,18 @@ pub(super) fn start(
 }
 
 fn run(node: &Weak<Node>, sender: &Sender<Message>, messages: &Receiver<Message>) {
-    let mut tracees = BTreeMap::new();
-    while let Ok(message) = messages.recv() {
+    let (mut tracees, mut woken) = (BTreeMap::<u32, Record>::new(), Instant::now());
+    loop {
+        if woken.elapsed() >= WAIT_ANEW {
+            tracees.values().for_each(|record| record.waiter.wake());
+            woken = Instant::now();
+        }
+        let patience = if tracees.is_empty() { Duration::MAX } else { WAIT_ANEW };
+        let message = match messages.recv_timeout(patience) {
+            Ok(message) => message,
+            Err(RecvTimeoutError::Timeout) => continue,
+            Err(RecvTimeoutError::Disconnected) => return,
+        };
         // The node does not outlive its other threads because of this one.
         let Some(node) = node.upgrade() else { return };
         let mut tracer = Tracer { node, sender: sender.clone(), tracees };
@@ -118,7 +133,7 @@ impl Tracer {
             early: Vec::new(),
             is_stopped: false,
             attaching: None,
-            _waiter: waiter,
+            waiter,
         };
         self.tracees.insert(host, record);
         self.publish(name);

@@ -41,22 +41,31 @@ impl Waiter {
             .map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::AGAIN))?;
         Ok(Waiter { shared, handle: Some(handle) })
     }
+
+    /// Has the thread begin its wait anew, if it is in one.
+    pub(super) fn wake(&self) {
+        let tid = self.shared.tid.load(Ordering::Acquire);
+        if tid != 0 && !self.is_finished() {
+            // One that has ended meanwhile waits no more.
+            let _ = ptrace::wake_waiter(tid);
+        }
+    }
+
+    fn is_finished(&self) -> bool {
+        self.handle.as_ref().is_none_or(JoinHandle::is_finished)
+    }
 }
 
 impl Drop for Waiter {
     /// Takes the thread out of a wait whose tracee is none any more.
     fn drop(&mut self) {
         self.shared.is_over.store(true, Ordering::Release);
-        let Some(handle) = self.handle.take() else { return };
         for _ in 0..WAKES_MAX {
-            if handle.is_finished() {
-                let _ = handle.join();
+            if self.is_finished() {
+                let _ = self.handle.take().map(JoinHandle::join);
                 return;
             }
-            match self.shared.tid.load(Ordering::Acquire) {
-                0 => {}
-                tid => drop(ptrace::wake_waiter(tid)),
-            }
+            self.wake();
             std::thread::sleep(WAKE_AGAIN);
         }
         tracing::warn!("a waiter for a tracee does not end");
