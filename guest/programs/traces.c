@@ -317,6 +317,25 @@ static void takeovers(void) {
     }
 }
 
+// Two tracers want one process: each attaches as soon as the other has detached.
+static void rivals(void) {
+    fflush(stdout);
+    pid_t pid = fork(), tracers[2];
+    while (pid == 0) pause();
+    for (int at = 0; at < 2; at++) {
+        if ((tracers[at] = fork())) continue;
+        for (int turn = 0; turn < 100; turn++) {
+            while (trace(PTRACE_SEIZE, pid, 0, 0))
+                if (errno != EPERM) _exit(92);
+            if (trace(PTRACE_INTERRUPT, pid, 0, 0) || !WIFSTOPPED(next_stop(pid)) || trace(PTRACE_DETACH, pid, 0, 0)) _exit(93);
+        }
+        _exit(0);
+    }
+    for (int at = 0; at < 2; at++) say_status("rival", next_stop(tracers[at]));
+    kill(pid, SIGKILL);
+    say_status("wanted", next_stop(pid));
+}
+
 int main(void) {
     setvbuf(stdout, NULL, _IOLBF, 1 << 16);
     alarm(20);
@@ -327,5 +346,6 @@ int main(void) {
     attaching();
     endings();
     takeovers();
+    rivals();
     return 0;
 }

@@ -25,6 +25,7 @@ use dunix_proc_table::{HostTarget, WaitFor};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex, OnceLock};
+use std::thread::ThreadId;
 
 /// Most threads of this node that are traced at a time; to attach to one more fails with `EAGAIN`, and one that a tracee makes is let go.
 pub(crate) const TRACEES_MAX: usize = 1024;
@@ -33,8 +34,10 @@ pub(crate) const TRACEES_MAX: usize = 1024;
 pub(super) enum Message {
     /// A guest's ptrace(2).
     Request(DoorbellCall),
-    /// A tracee stopped or ended; `None`: it is none any more.
-    Changed(u32, Option<Found>),
+    /// A tracee stopped or ended.
+    Changed(u32, Found),
+    /// That waiter has found that it is no tracee any more.
+    Vanished(u32, ThreadId),
     /// A process that traces has ended.
     TracerGone(Pid),
     /// A child or thread has got its number.

@@ -14,6 +14,7 @@ use dunix_tracing::{Act, How, Kind, Shown, Tracee};
 use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::sync::{Arc, Weak};
+use std::thread::ThreadId;
 use std::time::{Duration, Instant};
 
 const CLD_EXITED: i32 = 1;
@@ -96,6 +97,7 @@ fn run(node: &Weak<Node>, sender: &Sender<Message>, messages: &Receiver<Message>
         match message {
             Message::Request(call) => tracer.request(call),
             Message::Changed(host, found) => tracer.changed(host, found),
+            Message::Vanished(host, waiter) => tracer.vanished(host, waiter),
             Message::TracerGone(pid) => tracer.tracer_gone(pid),
             Message::Named => tracer.named(),
         }
@@ -173,16 +175,15 @@ impl Tracer {
         })
     }
 
-    fn changed(&mut self, host: u32, found: Option<Found>) {
-        if !matches!(found, Some(Found::Stopped(_))) {
-            tracing::trace!(host, ?found, "a tracee is none any more");
+    fn changed(&mut self, host: u32, found: Found) {
+        if !matches!(found, Found::Stopped(_)) {
+            tracing::trace!(host, ?found, "a tracee has ended");
         }
         match found {
-            Some(Found::Stopped(status)) => self.stopped(host, status),
-            Some(Found::Exited(status)) => self.ended(host, CLD_EXITED, status),
-            Some(Found::Killed { signal, core: false }) => self.ended(host, CLD_KILLED, signal),
-            Some(Found::Killed { signal, .. }) => self.ended(host, CLD_DUMPED, signal),
-            None => self.vanished(host),
+            Found::Stopped(status) => self.stopped(host, status),
+            Found::Exited(status) => self.ended(host, CLD_EXITED, status),
+            Found::Killed { signal, core: false } => self.ended(host, CLD_KILLED, signal),
+            Found::Killed { signal, .. } => self.ended(host, CLD_DUMPED, signal),
         }
     }
 
@@ -331,9 +332,12 @@ impl Tracer {
     }
 
     /// The kernel knows a tracee by its number no more.
-    fn vanished(&mut self, host: u32) {
-        let name = self.tracees.get(&host).and_then(|record| record.name);
-        match name.and_then(|(_, process)| self.node.look(|state| state.host_pid(process))) {
+    fn vanished(&mut self, host: u32, waiter: ThreadId) {
+        // The waiter of one that was let go says so, too: somebody may have attached again since.
+        let Some(record) = self.tracees.get(&host).filter(|it| it.waiter.is(waiter)) else {
+            return;
+        };
+        match record.name.and_then(|(_, process)| self.node.look(|state| state.host_pid(process))) {
             Some(first) if first != host && first != REAPED => self.take_over(first, host),
             _ => drop(self.forget(host)),
         }

@@ -6,7 +6,7 @@ use dunix_linux::{Errno, Result};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::mpsc::Sender;
-use std::thread::JoinHandle;
+use std::thread::{JoinHandle, ThreadId};
 use std::time::Duration;
 
 /// Stack of a waiter, which calls the kernel and nothing else.
@@ -51,6 +51,11 @@ impl Waiter {
         }
     }
 
+    /// Whether it is that thread.
+    pub(super) fn is(&self, thread: ThreadId) -> bool {
+        self.handle.as_ref().is_some_and(|handle| handle.thread().id() == thread)
+    }
+
     fn is_finished(&self) -> bool {
         self.handle.as_ref().is_none_or(JoinHandle::is_finished)
     }
@@ -75,13 +80,13 @@ impl Drop for Waiter {
 fn wait(host: u32, shared: &Shared, to: &Sender<Message>) {
     shared.tid.store(ptrace::own_tid(), Ordering::Release);
     while !shared.is_over.load(Ordering::Acquire) {
-        let (found, is_last) = match ptrace::wait(host) {
+        let (message, is_last) = match ptrace::wait(host) {
             Err(Errno::INTR) => continue,
-            Err(_) => (None, true),
-            Ok(found @ Found::Stopped(_)) => (Some(found), false),
-            Ok(found) => (Some(found), true),
+            Err(_) => (Message::Vanished(host, std::thread::current().id()), true),
+            Ok(found @ Found::Stopped(_)) => (Message::Changed(host, found), false),
+            Ok(found) => (Message::Changed(host, found), true),
         };
-        if to.send(Message::Changed(host, found)).is_err() || is_last {
+        if to.send(message).is_err() || is_last {
             return;
         }
     }
