@@ -339,15 +339,25 @@ mod tests {
     use super::*;
     use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
     use std::mem::MaybeUninit;
+    use std::sync::atomic::{AtomicUsize, Ordering};
 
     #[test]
     fn a_directory_is_made_though_others_remove_it() {
         let parent = std::env::temp_dir().join(format!("dunix-swept-{}", std::process::id()));
         let path = parent.join("lab");
+        // A sweep removes it once. One that never stopped could spoil any number of tries.
+        let sweeps = AtomicUsize::new(0);
+        let make = |_| {
+            sweeps.store(10, Ordering::Relaxed);
+            make_private(&path)
+        };
         let made = std::thread::scope(|scope| {
-            let maker = scope.spawn(|| (0..20_000).try_for_each(|_| make_private(&path)));
+            let maker = scope.spawn(|| (0..20_000).try_for_each(make));
             while !maker.is_finished() {
-                let _ = [&path, &parent].map(fs::remove_dir);
+                if sweeps.load(Ordering::Relaxed) > 0 {
+                    let _ = [&path, &parent].map(fs::remove_dir);
+                    sweeps.fetch_sub(1, Ordering::Relaxed);
+                }
             }
             maker.join().unwrap()
         });
