@@ -36,6 +36,8 @@ static int complain(const char *what, int number) {
 
 static int has(int act) { return acts[0] == act || acts[1] == act || acts[2] == act; }
 static void *leave(void *it) { pthread_exit(it); }
+// Perhaps before its maker is back from making it.
+static void *greet(void *it) { return CHECK(!kill(parent, 0)), leave(it); }
 static void handle(int signal) { (void)signal; }
 
 static long now_us(void) {
@@ -76,7 +78,7 @@ static void act(int which) {
     case EXIT: _exit(EXITED);
     case LEAVE: pthread_exit(NULL);
     // Linux makes no thread during an exec.
-    case THREAD: CHECK((errno = pthread_create(&thread, NULL, leave, NULL)) ? errno == EAGAIN && (has(EXEC) || has(MISEXEC)) : !pthread_join(thread, NULL)); break;
+    case THREAD: CHECK((errno = pthread_create(&thread, NULL, greet, NULL)) ? errno == EAGAIN && (has(EXEC) || has(MISEXEC)) : !pthread_join(thread, NULL)); break;
     case SETSID: CHECK(setsid() == child || errno == EPERM); break;
     case SETPGID: CHECK((!setpgid(0, 0) && !setpgid(0, parent)) || (errno == EPERM && has(SETSID))); break;
     // The library's signal to the other threads would kill a new program, and may be left to a first thread that has ended.

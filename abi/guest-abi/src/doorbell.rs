@@ -12,6 +12,8 @@
 
 /// The system-call number of the doorbell (no kernel assigns it).
 pub const NR: u64 = 0x4d55;
+/// In the place of any answer: nothing was done, and the shim rings again at once. A thread that waits for an answer cannot stop; this lets it.
+pub const RING_ANEW: i64 = i64::MIN;
 /// A guest tree starts with this descriptor open: a SEQPACKET socket on which the shim sends its
 /// seccomp listener (one byte and `SCM_RIGHTS`) before its first doorbell, and then closes. One that fails before sends its last words there.
 pub const BOOT_FD: i32 = 1000;

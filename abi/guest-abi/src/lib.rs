@@ -28,4 +28,4 @@ pub const FABRIC_ADDRESS: core::net::Ipv4Addr = core::net::Ipv4Addr::new(198, 18
 pub const PTS_MAJOR: u32 = 136;
 
 /// The version of everything in this crate; shim and daemon refuse each other if it differs.
-pub const ABI_VERSION: u32 = 42;
+pub const ABI_VERSION: u32 = 43;

@@ -9,12 +9,13 @@
 //! The set tells of no calls at listeners that are polled beside it, and so need not be asked for those.
 //!
 //! A call of a host thread that no record names yet is kept for [`UNBOUND_WAIT`]: the parent's word
-//! on a fork or the keeper's on a spawn may come after the child's first ring.
+//! on a fork or the keeper's on a spawn may come after the child's first ring. But no thread waits longer than [`SIBLING_WAIT`] at a time for
+//! another of its own process: if that one has stopped, the process has not until this one has too.
 
 use crate::call::DoorbellCall;
 use crate::node::{Node, exit_status, lock};
 use crate::remote::Held;
-use dunix_guest_abi::doorbell::{NR, OP_COMPLAIN, OP_FORK_CHILD, OP_FROM_HOST, OP_START};
+use dunix_guest_abi::doorbell::{NR, OP_COMPLAIN, OP_FORK_CHILD, OP_FROM_HOST, OP_START, RING_ANEW};
 use dunix_keeper::protocol::{
     ChildChange, MESSAGE_BYTES_MAX, RESOLVED, Report, Resolved, SET_UP_FAILED, SetUpFailure,
 };
@@ -32,6 +33,8 @@ use std::time::{Duration, Instant};
 
 /// How long a call of an unknown host thread is kept, unless a parent or the keeper has yet to speak; then it answers `ESRCH`.
 const UNBOUND_WAIT: Duration = Duration::from_secs(2);
+/// How long it is kept while the caller's own process is making a thread; then he rings anew.
+const SIBLING_WAIT: Duration = Duration::from_millis(20);
 /// Most calls kept so; further ones answer `EAGAIN`.
 const UNBOUND_MAX: usize = 4096;
 /// Most bytes of a message on a boot socket: two paths.
@@ -54,7 +57,7 @@ pub(crate) struct Server {
     next_source: u64,
     /// The listeners that are polled beside the set, and when each was heard last.
     recent: BTreeMap<u64, Instant>,
-    unbound: Vec<(Instant, DoorbellCall)>,
+    unbound: Vec<(Patience, DoorbellCall)>,
     /// When young children are to be looked at.
     children_due: Option<Instant>,
     /// When a parent that waits for one is to be answered.
@@ -72,6 +75,15 @@ pub(crate) enum Work {
     New(DoorbellCall),
     /// His call on a descriptor has come to this.
     Answered(Held, CallOutcome),
+}
+
+/// How long a call is kept for a name.
+#[derive(Clone, Copy)]
+struct Patience {
+    /// When it is looked at next.
+    due: Instant,
+    /// When it is given up, unless there is reason to go on.
+    end: Instant,
 }
 
 enum Source {
@@ -306,29 +318,30 @@ impl Server {
             call.refuse(Errno::AGAIN);
             return;
         }
-        self.unbound.push((Instant::now() + UNBOUND_WAIT, call));
+        let now = Instant::now();
+        self.unbound.push((Patience { due: now + SIBLING_WAIT, end: now + UNBOUND_WAIT }, call));
     }
 
     /// Something was bound: some of the calls kept may have an owner now.
     pub(crate) fn retry_unbound(&mut self) {
-        for (deadline, mut call) in std::mem::take(&mut self.unbound) {
+        for (patience, mut call) in std::mem::take(&mut self.unbound) {
             if call.op() == OP_FORK_CHILD {
                 if let Err(call) = self.node.try_fork_child(call) {
-                    self.unbound.push((deadline, call));
+                    self.unbound.push((patience, call));
                 }
                 continue;
             }
             match self.node.look(|state| state.caller_with_errand(call.host_tid())) {
                 // The number is another's by now.
                 Some(_) if !call.is_pending() => {}
-                Some(_) if self.node.awaits_name(&call) => self.unbound.push((deadline, call)),
+                Some(_) if self.node.awaits_name(&call) => self.unbound.push((patience, call)),
                 Some(caller) => {
                     call.set_caller(caller);
                     self.known.push_back(call);
                 }
                 None => {
                     if let Err(call) = self.node.try_arrival_call(call) {
-                        self.unbound.push((deadline, call));
+                        self.unbound.push((patience, call));
                     }
                 }
             }
@@ -457,7 +470,7 @@ impl Server {
             state.next_look.saturating_sub(now)
         });
         let dues = [self.children_due, self.parent_due, self.node.held_calls.next_deadline()];
-        let others = self.unbound.iter().map(|(at, _)| *at).chain(dues.into_iter().flatten());
+        let others = self.unbound.iter().map(|(it, _)| it.due).chain(dues.into_iter().flatten());
         let waits = others.map(|at| at.saturating_duration_since(Instant::now()));
         let wait = waits.fold(table, Duration::min);
         Timespec {
@@ -489,21 +502,31 @@ impl Server {
         self.children_due = self.node.nursery.tend(&self.node);
         let now = Instant::now();
         self.parent_due = self.node.brief_children.release_overdue(now);
-        if self.unbound.iter().any(|(deadline, _)| *deadline <= now) {
-            for (deadline, call) in std::mem::take(&mut self.unbound) {
-                if deadline > now {
-                    self.unbound.push((deadline, call));
-                } else if call.op() == OP_FROM_HOST {
-                    // It is nobody's name.
-                    call.answer(0);
-                } else if self.may_be_named(&call) {
-                    self.unbound.push((now + UNBOUND_WAIT, call));
-                } else if call.op() == OP_FORK_CHILD {
-                    call.end_caller();
-                } else {
-                    call.refuse(Errno::SRCH);
-                }
+        if self.unbound.iter().any(|(patience, _)| patience.due <= now) {
+            for (patience, call) in std::mem::take(&mut self.unbound) {
+                self.review_unbound(now, patience, call);
             }
+        }
+    }
+
+    /// Answers a call that has been kept for long enough, or keeps it further.
+    fn review_unbound(&mut self, now: Instant, patience: Patience, call: DoorbellCall) {
+        let until = |end| Patience { due: end, end };
+        if patience.due > now {
+            self.unbound.push((patience, call));
+        } else if self.node.is_beside_maker(call.host_tid()) {
+            call.answer(RING_ANEW);
+        } else if patience.end > now {
+            self.unbound.push((until(patience.end), call));
+        } else if call.op() == OP_FROM_HOST {
+            // It is nobody's name.
+            call.answer(0);
+        } else if self.may_be_named(&call) {
+            self.unbound.push((until(now + UNBOUND_WAIT), call));
+        } else if call.op() == OP_FORK_CHILD {
+            call.end_caller();
+        } else {
+            call.refuse(Errno::SRCH);
         }
     }
 }

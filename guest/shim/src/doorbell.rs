@@ -13,9 +13,14 @@ use dunix_shim_core::{Errno, nr};
 
 /// Rings with up to four arguments and returns the raw answer.
 pub(crate) fn ring_raw(op: u64, args: [u64; 4]) -> i64 {
-    // SAFETY: the daemon reads and writes only the structures that the operation names, which the
-    // callers keep alive.
-    unsafe { syscall(doorbell::NR, [op, args[0], args[1], args[2], args[3], 0]) }
+    loop {
+        // SAFETY: the daemon reads and writes only the structures that the operation names, which the
+        // callers keep alive.
+        let answer = unsafe { syscall(doorbell::NR, [op, args[0], args[1], args[2], args[3], 0]) };
+        if answer != doorbell::RING_ANEW {
+            return answer;
+        }
+    }
 }
 
 /// Rings, with errors split off.

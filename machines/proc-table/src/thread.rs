@@ -94,23 +94,27 @@ impl ProcTable {
     }
 
     /// The host's clone made the thread. The host may use a number again before the end of its
-    /// last owner is known here: the newest owner has it.
+    /// last owner is known here: that one has ended then.
     ///
     /// # Errors
     /// `ESRCH` if there is no such thread; `EPROTO` if it has a host number already.
     pub fn thread_bound(&mut self, now: Duration, tid: Pid, host_tid: u32) -> Result<(), Errno> {
         self.begin(now);
-        let thread = self.threads.by_tid.get_mut(&tid).ok_or(Errno::ESRCH)?;
-        if thread.host.is_some() {
+        if self.threads.get(tid).ok_or(Errno::ESRCH)?.host.is_some() {
             return Err(Errno::EPROTO);
         }
-        thread.host = Some(host_tid);
-        if let Some(stale) = self.threads.by_host.insert(host_tid, tid)
-            && let Some(thread) = self.threads.by_tid.get_mut(&stale)
-        {
-            thread.host = None;
+        if let Some(stale) = self.threads.of_host(host_tid) {
+            self.thread_exited(now, stale);
         }
+        self.threads.by_tid.entry(tid).and_modify(|thread| thread.host = Some(host_tid));
+        self.threads.by_host.insert(host_tid, tid);
         Ok(())
+    }
+
+    /// The host's numbers of the processes that have prepared a thread and not bound it yet, once for each such thread.
+    pub fn making_threads(&self) -> impl Iterator<Item = u32> + '_ {
+        let unbound = self.threads.by_tid.values().filter(|thread| thread.host.is_none());
+        unbound.filter_map(|thread| self.processes.get(&thread.process)?.host)
     }
 
     /// A thread other than the first has ended, or its clone failed. Unknown TIDs are ignored.

@@ -55,6 +55,12 @@ impl Node {
         Some((caller, errand))
     }
 
+    /// Whether a host thread, known or not, belongs to a process that has yet to name a thread that it is making.
+    pub(crate) fn is_beside_maker(&self, host_tid: u32) -> bool {
+        let makers: Vec<u32> = self.look(|state| state.table.making_threads().collect());
+        makers.into_iter().any(|host_pid| crate::host::has_thread(host_pid, host_tid))
+    }
+
     pub(crate) fn handle_thread_exit(&self, call: DoorbellCall) {
         let result = call.caller().and_then(|caller| {
             let tid = call.pid_arg(1)?.ok_or(Errno::INVAL)?;

@@ -583,6 +583,8 @@ END
     nothing_tears = concat!("cat > t.c << 'END'\n", include_str!("../../../../guest/programs/tears.c"), "\nEND\ncc -w -O1 -pthread -o t t.c && DUNIX_PLACE=local ./t 200; echo $?");
     /// Threads fork, execute, wait, change groups and end at once, while their parent signals them.
     calls_about_processes_race = &with_rounds(40, 400, concat!("cat > r.c << 'END'\n", include_str!("../../../../guest/programs/races.c"), "\nEND\ncc -w -pthread -o r r.c && ./r 1 $rounds; echo $?"));
+    /// A stop finds a thread between the kernel's clone and its return, while the new one makes calls.
+    threads_begin_during_a_stop = concat!("cat > r.c << 'END'\n", include_str!("../../../../guest/programs/races.c"), "\nEND\ncc -w -pthread -o r r.c && ./r 1 200 thread stop; echo $?");
     /// sigqueue(3): all that another process sends is handled once, while threads come and go and programs start.
     every_signal_is_handled_once = &with_rounds(5, 20, concat!("cat > v.c << 'END'\n", include_str!("../../../../guest/programs/volleys.c"), "\nEND\ncc -w -O1 -pthread -o v v.c && DUNIX_PLACE=local ./v $rounds; echo $?"));
     /// bind(2): a port is one's alone, on whichever node the others are, and free as soon as it is given up.
