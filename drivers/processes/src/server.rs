@@ -15,7 +15,9 @@
 use crate::call::DoorbellCall;
 use crate::node::{Node, exit_status, lock};
 use crate::remote::Held;
-use dunix_guest_abi::doorbell::{NR, OP_COMPLAIN, OP_FORK_CHILD, OP_FROM_HOST, OP_START, RING_ANEW};
+use dunix_guest_abi::doorbell::{
+    NR, OP_COMPLAIN, OP_FORK_CHILD, OP_FROM_HOST, OP_START, RING_ANEW,
+};
 use dunix_keeper::protocol::{
     ChildChange, MESSAGE_BYTES_MAX, RESOLVED, Report, Resolved, SET_UP_FAILED, SetUpFailure,
 };

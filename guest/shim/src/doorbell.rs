@@ -1,6 +1,7 @@
 //! Ringing the daemon.
 
 use crate::arch::{gadget, syscall};
+use crate::host;
 use crate::park;
 use crate::process::Process;
 use crate::thread::Thread;
@@ -9,6 +10,7 @@ use dunix_guest_abi::arena::{FACTS_AT, NodeFacts, Slot};
 use dunix_guest_abi::{doorbell, layout};
 use dunix_shim_core::futex::FUTEX_WAIT;
 use dunix_shim_core::signal::SigSet;
+use dunix_shim_core::time::Time;
 use dunix_shim_core::{Errno, nr};
 
 /// Rings with up to four arguments and returns the raw answer.
@@ -29,6 +31,23 @@ pub(crate) fn ring_raw(op: u64, args: [u64; 4]) -> i64 {
 /// What the daemon answers.
 pub(crate) fn ring(op: u64, args: [u64; 4]) -> Result<u64, Errno> {
     Errno::check(ring_raw(op, args))
+}
+
+/// Asks for leave to make a call at this node, and again if that is granted late: the daemon keeps a name or a turn for a second at least, and who
+/// is sent SIGSTOP while he rings stops with the answer in his hand.
+pub(crate) fn freshly<T>(ask: impl Fn() -> T, is_granted: impl Fn(&T) -> bool) -> T {
+    const FRESH_FOR: Time = Time::of_millis(500);
+    /// Other nodes may be that slow.
+    const REPEATS_MAX: u32 = 2;
+    let now = || host::clock(host::CLOCK_MONOTONIC).unwrap_or(Time::ZERO);
+    let mut repeats = 0;
+    loop {
+        let (asked, answer) = (now(), ask());
+        if !is_granted(&answer) || now().since(asked) <= FRESH_FOR || repeats == REPEATS_MAX {
+            return answer;
+        }
+        repeats += 1;
+    }
 }
 
 /// The process's slot of the arena.

@@ -44,6 +44,13 @@ fn with_rounds(few: usize, many: usize, script: &str) -> String {
     format!("rounds={}\n{script}", amount(few, many))
 }
 
+/// Runs `naps.c` with these arguments after its seed.
+fn naps(few: usize, many: usize, arguments: &str) -> String {
+    let source = include_str!("../../../../guest/programs/naps.c");
+    let run = format!("cc -w -pthread -o n n.c && ./n 1 {arguments}; echo $?");
+    with_rounds(few, many, &format!("cat > n.c << 'END'\n{source}\nEND\n{run}"))
+}
+
 scripts! {
     /// utimensat(2): before 1970 the nanoseconds count forward, too.
     old_times_are_kept = "for at in -14245440.25 -0.5 -7; do touch -d @$at file; stat -c '%.9X %.9Y' file; done";
@@ -585,6 +592,10 @@ END
     calls_about_processes_race = &with_rounds(40, 400, concat!("cat > r.c << 'END'\n", include_str!("../../../../guest/programs/races.c"), "\nEND\ncc -w -pthread -o r r.c && ./r 1 $rounds; echo $?"));
     /// A stop finds a thread between the kernel's clone and its return, while the new one makes calls.
     threads_begin_during_a_stop = concat!("cat > r.c << 'END'\n", include_str!("../../../../guest/programs/races.c"), "\nEND\ncc -w -pthread -o r r.c && ./r 1 200 thread stop; echo $?");
+    /// Who is stopped for seconds while he makes a name or a number goes on as if he had not been, and other nodes find it.
+    names_outlast_long_stops = &naps(2, 6, "120 $rounds 2200 shm queue segment semaphore message");
+    /// The same amid streams, sockets, locks and mappings.
+    work_outlasts_stops = &naps(4, 40, "48 $rounds 300");
     /// sigqueue(3): all that another process sends is handled once, while threads come and go and programs start.
     every_signal_is_handled_once = &with_rounds(5, 20, concat!("cat > v.c << 'END'\n", include_str!("../../../../guest/programs/volleys.c"), "\nEND\ncc -w -O1 -pthread -o v v.c && DUNIX_PLACE=local ./v $rounds; echo $?"));
     /// bind(2): a port is one's alone, on whichever node the others are, and free as soon as it is given up.

@@ -16,7 +16,14 @@ const TURN_MAX: Duration = Duration::from_secs(1);
 
 /// The queues of a node's makers, by kind.
 #[derive(Debug, Default)]
-pub(crate) struct Numbering([Arc<Mutex<()>>; 3]);
+pub(crate) struct Numbering([Queue; 3]);
+
+#[derive(Debug, Default)]
+struct Queue {
+    turn: Arc<Mutex<()>>,
+    /// Makers who have let their turns pass. Each counts until the turn is over during which he has made his call.
+    latecomers: Arc<AtomicU32>,
+}
 
 /// The next number is his who has this, until all its clones are dropped or [`TURN_MAX`] has passed.
 #[derive(Clone, Debug)]
@@ -27,22 +34,38 @@ pub(crate) struct MakersTurn {
 impl Numbering {
     /// Waits for those who have asked before.
     pub(crate) async fn turn(&self, kind: IpcKind, runtime: &Handle) -> MakersTurn {
-        lend(self.0[kind as usize].clone().lock_owned().await, runtime)
+        let queue = &self.0[kind as usize];
+        queue.lend(queue.turn.clone().lock_owned().await, runtime)
     }
 
     /// `None` if it is somebody else's.
     pub(super) fn try_turn(&self, kind: IpcKind, runtime: &Handle) -> Option<MakersTurn> {
-        Some(lend(self.0[kind as usize].clone().try_lock_owned().ok()?, runtime))
+        let queue = &self.0[kind as usize];
+        Some(queue.lend(queue.turn.clone().try_lock_owned().ok()?, runtime))
+    }
+
+    /// Whether a maker may have found no number: he was late, or somebody who was has taken it.
+    pub(super) fn is_disturbed(&self, kind: IpcKind) -> bool {
+        self.0[kind as usize].latecomers.load(Ordering::SeqCst) > 0
     }
 }
 
-fn lend(guard: OwnedMutexGuard<()>, runtime: &Handle) -> MakersTurn {
-    let (held, mut dropped) = mpsc::channel::<()>(1);
-    runtime.spawn(async move {
-        let _ = tokio::time::timeout(TURN_MAX, dropped.recv()).await;
-        drop(guard);
-    });
-    MakersTurn { _held: held }
+impl Queue {
+    fn lend(&self, guard: OwnedMutexGuard<()>, runtime: &Handle) -> MakersTurn {
+        let (held, mut dropped) = mpsc::channel::<()>(1);
+        let (turn, latecomers) = (self.turn.clone(), self.latecomers.clone());
+        runtime.spawn(async move {
+            if tokio::time::timeout(TURN_MAX, dropped.recv()).await.is_ok() {
+                return;
+            }
+            latecomers.fetch_add(1, Ordering::SeqCst);
+            drop(guard);
+            dropped.recv().await;
+            drop(turn.lock().await);
+            latecomers.fetch_sub(1, Ordering::SeqCst);
+        });
+        MakersTurn { _held: held }
+    }
 }
 
 /// Kernels keep an object at the place that the lower bits of its number name, or at the next free one; the other bits tell apart those

@@ -410,17 +410,22 @@ impl Node {
     }
 
     /// It has learnt it, or has not. `args`: the number of the system call, what that returned, and whether something is to be undone.
+    /// `ESTALE`: he is to make it anew, for nobody else has heard of it and other nodes would not find it.
     pub(crate) fn note_number(&self, (pid, tid): (Pid, Pid), args: [u64; 5]) -> Result<()> {
         let kind = kind_of(args[0])?;
         let number = i32::try_from(args[1].cast_signed()).ok().filter(|number| *number >= 0);
-        self.with(|state, _| {
-            let Some(local) = state.locals.get_mut(&pid) else { return };
-            local.ipc.learn(tid, kind, number);
+        let is_stray = number.is_some_and(|number| !is_number_of(self.id, number))
+            && self.numbering.is_disturbed(kind);
+        let noted = self.with_ipc(pid, |ipc| {
+            let is_private =
+                ipc.asks.get(&tid).is_some_and(|ask| ask.makes == Some((kind, PRIVATE)));
+            ipc.learn(tid, kind, number);
             if let (Some(number), 1) = (number, args[2]) {
-                local.ipc.note_undoing(number);
+                ipc.note_undoing(number);
             }
+            if is_stray && is_private { Err(Errno::STALE) } else { Ok(()) }
         });
-        Ok(())
+        noted.unwrap_or(Ok(()))
     }
 
     /// Begins to bring a process to the node that has what it wants; the ticket of the call. Its outcome is [`REMOTE_NOT`] if that

@@ -290,6 +290,12 @@ impl Node {
         self.look(|state| state.locals.contains_key(&pid) && state.moves.leaving_by(pid).is_none())
     }
 
+    /// Whether who has claimed a name is stopped: he may make it when he goes on, however late.
+    fn has_stopped_maker(&self, name: &SharedName) -> bool {
+        let maker = lock(&self.claims.0).names.get(name).and_then(|claim| claim.by);
+        maker.is_some_and(|pid| self.look(|state| state.table.is_stopped(pid)))
+    }
+
     /// Works on the names of this node's shared memory, as a user and group of guests whose working directory [`FOLDER`] is.
     pub(crate) async fn at_memory<T: Send + 'static>(
         &self,
@@ -311,7 +317,7 @@ impl Node {
         self.runtime.spawn(async move {
             // In this order: names of memory that moves are hidden, and may come back.
             let (began, left) = (Instant::now(), node.arena.memory_left());
-            names.retain(|name| !node.away.has(name));
+            names.retain(|name| !node.away.has(name) && !node.has_stopped_maker(name));
             let mut gone = node.missing(names).await;
             if node.arena.memory_left() != left {
                 // Mappings are not hidden.

@@ -10,7 +10,7 @@ use crate::calls::mm::spread;
 use crate::calls::net::socket::{self, Sender};
 use crate::calls::time::rest::Transfer;
 use crate::calls::time::{timeouts, uninterruptible};
-use crate::doorbell::{Wake, slot, wait_event};
+use crate::doorbell::{Wake, freshly, slot, wait_event};
 use crate::guest::{self, GuestAddr};
 use crate::host;
 use crate::park;
@@ -363,7 +363,8 @@ fn until(thread: &Thread, mask: SigSet, call: RemoteCall, is_there: impl Fn() ->
     const TRIES_MAX: u32 = 64;
     let mask = uninterruptible::mask(thread, mask);
     for _ in 0..TRIES_MAX {
-        match ask_home(thread, mask, call) {
+        let is_for_host = |outcome: &Outcome| matches!(outcome, Outcome::Done(REMOTE_NOT));
+        match freshly(|| ask_home(thread, mask, call), is_for_host) {
             Outcome::Here if !is_there() => {}
             Outcome::Here | Outcome::Done(REMOTE_NOT) => return Attempt::Here(0),
             Outcome::Interrupted => return Attempt::Ended(gadget::NOT_BEGUN),

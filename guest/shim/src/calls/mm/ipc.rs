@@ -18,6 +18,7 @@ use dunix_shim_core::{Errno, nr};
 
 /// Commands that all three kinds of objects have.
 const IPC_64: u64 = 0x100;
+const IPC_RMID: u64 = 0;
 const IPC_STAT: u64 = 2;
 const IPC_INFO: u64 = 3;
 /// semctl(2): who changed a semaphore last.
@@ -38,6 +39,9 @@ const SEGMENT_PIDS: [usize; 2] = [20, 21];
 const QUEUE_WORDS: usize = 30;
 const QUEUE_PIDS: [usize; 2] = [24, 25];
 
+/// How often an object is made anew for a better number. In a namespace of the caller's own, or at a full node, there is none.
+const REMAKES_MAX: u32 = 3;
+
 /// shmget(2), semget(2), msgget(2), mq_open(2), mq_unlink(2): keys and names are the fabric's, and who uses an object goes to its node.
 pub(crate) fn get(thread: &Thread, context: &Context, number: u64, args: [u64; 6]) -> Answer {
     let flags = match number {
@@ -45,22 +49,25 @@ pub(crate) fn get(thread: &Thread, context: &Context, number: u64, args: [u64; 6
         nr::MQ_UNLINK => 0,
         _ => args[2],
     };
-    match remote::use_name(thread, context.mask, IPC_GET, [number, args[0], flags, let_go(), 0]) {
-        Attempt::Here(_) => {
-            // SAFETY: the guest's own call.
-            let answer = unsafe { blocking_here(context, number, args) };
-            if let (nr::SHMGET | nr::SEMGET | nr::MSGGET, Answer::Return(got)) = (number, &answer) {
-                // Nobody else hears of the number, by which the process is known to need this node.
-                let _ = remote::use_name(
-                    thread,
-                    context.mask,
-                    IPC_GOT,
-                    [number, got.cast_unsigned(), 0, 0, 0],
-                );
-            }
-            answer
+    let say = |wish, args| remote::use_name(thread, context.mask, wish, args);
+    let mut remakes = 0;
+    loop {
+        if let Attempt::Ended(result) = say(IPC_GET, [number, args[0], flags, let_go(), 0]) {
+            return Answer::Return(result);
         }
-        Attempt::Ended(result) => Answer::Return(result),
+        // SAFETY: the guest's own call.
+        let answer = unsafe { blocking_here(context, number, args) };
+        let (nr::SHMGET | nr::SEMGET | nr::MSGGET, &Answer::Return(got)) = (number, &answer) else {
+            return answer;
+        };
+        // Nobody else hears of the number, by which the process is known to need this node.
+        let said = say(IPC_GOT, [number, got.cast_unsigned(), 0, 0, 0]);
+        let is_stray = matches!(said, Attempt::Ended(it) if it == Errno::ESTALE.as_result());
+        if !is_stray || remakes == REMAKES_MAX {
+            return answer;
+        }
+        let _ = control(number, got.cast_unsigned(), IPC_RMID);
+        remakes += 1;
     }
 }
 
@@ -111,13 +118,18 @@ fn giver_of(number: u64, args: [u64; 6]) -> Option<u64> {
 
 /// Whether this node's kernel has an object, of which it would tell: it is given no place for that.
 fn is_here(giver: u64, id: u64) -> bool {
+    control(giver, id, IPC_STAT) != Err(Errno::EINVAL)
+}
+
+/// Gives a command, without a structure, for an object of the kind that the call `giver` makes.
+fn control(giver: u64, id: u64, command: u64) -> Result<u64, Errno> {
     let (number, args) = match giver {
-        nr::SHMGET => (nr::SHMCTL, [id, IPC_STAT, 0, 0, 0, 0]),
-        nr::SEMGET => (nr::SEMCTL, [id, 0, IPC_STAT, 0, 0, 0]),
-        _ => (nr::MSGCTL, [id, IPC_STAT, 0, 0, 0, 0]),
+        nr::SHMGET => (nr::SHMCTL, [id, command, 0, 0, 0, 0]),
+        nr::SEMGET => (nr::SEMCTL, [id, 0, command, 0, 0, 0]),
+        _ => (nr::MSGCTL, [id, command, 0, 0, 0, 0]),
     };
-    // SAFETY: fails either way.
-    unsafe { host::call(number, args) != Err(Errno::EINVAL) }
+    // SAFETY: names no memory.
+    unsafe { host::call(number, args) }
 }
 
 /// Before a call on an object whose number the process may have from anybody: goes to its node, and stays there until it needs another. An answer

@@ -9,7 +9,7 @@ use crate::calls::io::descriptor;
 use crate::calls::io::remote::{self, Attempt};
 use crate::calls::time::poll;
 use crate::calls::time::timeouts::option;
-use crate::doorbell::{ring, ring_until_done};
+use crate::doorbell::{freshly, ring, ring_until_done};
 use crate::guest::{self, GuestAddr};
 use crate::host;
 use crate::park;
@@ -92,7 +92,7 @@ fn close(handle: u64) {
 pub(crate) fn bind(thread: &Thread, context: &Context, args: [u64; 6], name: &Name) -> Answer {
     if name.is_abstract() {
         let ask = [args[0], args[1], args[2], 0];
-        match ring_until_done(thread, context.mask, OP_NAME_CLAIM, ask) {
+        match freshly(|| ring_until_done(thread, context.mask, OP_NAME_CLAIM, ask), Result::is_ok) {
             Err(Some(Errno::EADDRINUSE)) => return Answer::from(Err(Errno::EADDRINUSE)),
             Err(None) => return Answer::Interrupted,
             // What is wrong with the call, the host finds out.

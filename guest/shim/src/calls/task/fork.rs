@@ -27,7 +27,7 @@ use dunix_guest_abi::doorbell::{
     OP_FORK_PREPARE, OP_LIVES, OP_THREAD_DONE, OP_THREAD_PREPARE, REMOTE_FD_WORDS,
 };
 use dunix_shim_core::futex::FUTEX_WAIT;
-use dunix_shim_core::signal::{DEAF, SIGTSTP, SIGTTIN, SIGTTOU, SigSet};
+use dunix_shim_core::signal::{DEAF, STOPPING, SigSet};
 use dunix_shim_core::{Errno, nr};
 
 /// Exit signal of fork(2).
@@ -216,10 +216,9 @@ fn fork(thread: &Thread, context: &mut Context, wanted: &Wanted) -> Result<u64, 
 
 /// Waits until a child with memory of its own has executed or ended. Of the signals that `mask` accepts only those come that kill.
 fn await_exec(thread: &Thread, mask: SigSet, child: u64) {
-    const STOPS: SigSet = SigSet::EMPTY.with(SIGTSTP).with(SIGTTIN).with(SIGTTOU);
     let wait = |mask| ring_until_done(thread, mask, OP_LIVES, [child, LIVES_UNTIL_EXEC, 0, 0]);
     // Another thread may give one a handler meanwhile.
-    if wait(mask.union(thread.process().handled()).union(STOPS).for_kernel()) == Err(None) {
+    if wait(mask.union(thread.process().handled()).union(STOPPING).for_kernel()) == Err(None) {
         let _ = wait(DEAF);
     }
 }

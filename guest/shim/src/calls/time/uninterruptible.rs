@@ -1,7 +1,8 @@
 //! Calls that no handler interrupts on Linux (signal(7)), but that take their time here, because other nodes are asked.
 //!
 //! Made anew after each handler they would never end where signals come faster than answers. So handlers wait for their end, as they do for
-//! a call of the kernel's; a signal that kills or stops does not.
+//! a call of the kernel's; a signal that kills does not. One that stops waits, too, if it can be blocked: what the daemon has [granted](crate::doorbell::freshly)
+//! for the call would lapse meanwhile.
 
 use crate::arch::frame::Context;
 use crate::calls::io::descriptor;
@@ -12,7 +13,7 @@ use crate::park;
 use crate::process::has_daemon;
 use crate::thread::Thread;
 use dunix_shim_core::fcntl::{F_ADD_SEALS, F_GETLK, F_SETLK};
-use dunix_shim_core::signal::SigSet;
+use dunix_shim_core::signal::{STOPPING, SigSet};
 use dunix_shim_core::{nr, paths};
 
 /// Whether a call is one, whatever it meets.
@@ -50,7 +51,7 @@ pub(crate) fn handle(
     dispatch: impl FnOnce(&mut Context) -> Answer,
 ) -> Answer {
     let (own, parks) = (context.mask, park::count());
-    context.mask = mask(thread, own);
+    context.mask = mask(thread, own).union(STOPPING);
     let answer = match dispatch(context) {
         // SAFETY: the guest's own call. In the stub the handler would come first.
         Answer::PassOn if park::count() == parks && holds_signal(own) => unsafe {
@@ -64,5 +65,5 @@ pub(crate) fn handle(
 
 /// The context for an open that is one, too, for what it opens.
 pub(crate) fn context(thread: &Thread, context: &Context) -> Context {
-    Context { mask: mask(thread, context.mask), ..*context }
+    Context { mask: mask(thread, context.mask).union(STOPPING), ..*context }
 }
