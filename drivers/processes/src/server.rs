@@ -431,7 +431,7 @@ impl Server {
                 self.handle_change(pid, change, usage);
                 // The number of one that has been killed may be another's.
                 self.known.extend(waiting.filter(DoorbellCall::is_pending));
-                // A child may have been found whose parent has ended.
+                // A child may have been found whose parent has ended or stopped.
                 if !self.unbound.is_empty() {
                     self.retry_unbound();
                 }
@@ -450,11 +450,12 @@ impl Server {
     }
 
     fn handle_change(&mut self, host_pid: u32, change: ChildChange, usage: [u64; 18]) {
-        if matches!(change, ChildChange::Stopped(_)) {
+        if matches!(change, ChildChange::Stopped(_))
+            && let Some(pid) = self.node.look(|state| state.table.from_host(host_pid))
+        {
             // Before anybody hears of it: who is stopped reads nothing. Its shim asks anew when it goes on.
-            let waiting =
-                self.node.look(|state| Some(state.waiting_calls(state.table.from_host(host_pid)?)));
-            self.node.cancel_calls(waiting.unwrap_or_default());
+            self.node.cancel_calls(self.node.look(|state| state.waiting_calls(pid)));
+            self.node.name_children_of_stopped(pid);
         }
         match exit_status(change) {
             Some(status) => self.node.host_ended(host_pid, status, Rusage(usage)),

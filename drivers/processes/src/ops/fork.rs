@@ -9,7 +9,7 @@
 //! proof that it has a copy of the parent's memory, and binds it. What the child asks before that is kept.
 //!
 //! A parent that dies between the first and the last leaves no child that rings ([`Node::settle_unnamed`]); one that does
-//! not is found by its word ([`Node::find_unnamed`]).
+//! not is found by its word ([`Node::find_unnamed`]), as it is when its parent stops.
 //! Neither word is believed alone: the parent could name another's process, a stranger could take
 //! the child's number. The kernel vouches for who rings, the parent for whom it made.
 
@@ -104,6 +104,12 @@ impl Node {
         let parent = call.caller()?.pid;
         let child = call.pid_arg(1)?.ok_or(Errno::INVAL)?;
         let host_pid = u32::try_from(call.arg(2)).map_err(|_| Errno::INVAL)?;
+        self.name_child(parent, child, host_pid)?;
+        Ok(self.rest_after_fork(parent, child))
+    }
+
+    /// Takes a parent's word that a host process is its child; 0: there is none.
+    fn name_child(self: &Arc<Node>, parent: Pid, child: Pid, host_pid: u32) -> Result<()> {
         self.identify(host_pid);
         // Whoever has the word lives: an end of this number from before was another's, one from after is the child's.
         let before = self.with(|state, _| state.take_early_end(child, host_pid));
@@ -150,7 +156,7 @@ impl Node {
             Done::Unmade(remote) => self.release_remote(child, *remote),
             Done::Nothing => {}
         }
-        Ok(self.rest_after_fork(parent, child))
+        Ok(())
     }
 
     /// The maker of a child with memory of its own waits for its exec or end (`CLONE_VFORK`), wherever the two are by then.
@@ -203,31 +209,48 @@ impl Node {
     /// Finds the children that a process has made, and not named before it ended, if they do not ring. Ends those whose
     /// name is in doubt.
     fn find_unnamed(&self, parent: Pid) {
-        let unnamed = self.look(|state| state.unnamed(parent));
-        if unnamed.is_empty() {
+        for (host_pid, words) in self.hosts_with_words(parent) {
+            // Threads that forked at the same time: which of them made it nobody can tell any more.
+            let [child] = words[..] else {
+                crate::launch::kill(host_pid);
+                continue;
+            };
+            // It lives on as any child does whose parent has ended.
+            let bound = self.with(|state, now| state.bind_child(now, child, host_pid).map(drop));
+            tracing::debug!(node = %self.id, %child, host_pid, ?bound, "found by its word");
+        }
+    }
+
+    /// A process has stopped, perhaps within a fork. Children that run already are named without it, unless there is a doubt: they are to stop
+    /// with their group, and else to go on.
+    pub(crate) fn name_children_of_stopped(self: &Arc<Node>, parent: Pid) {
+        let rings = |(_, local): (Pid, &Local)| local.fork_word.is_none();
+        // One that rings may have a copy of another's word, and no other.
+        if self.look(|state| state.unnamed_children(parent).any(rings)) {
             return;
         }
-        for host_pid in crate::host::all_processes() {
-            let is_free = self.look(|state| {
-                state.table.from_host(host_pid).is_none() && !state.claims.contains_key(&host_pid)
-            });
-            if !is_free {
-                continue;
-            }
-            let has_word = |child: &&Pid| self.has_fork_word(parent, **child, host_pid);
-            let words: Vec<&Pid> = unnamed.iter().filter(has_word).collect();
-            match words[..] {
-                // It lives on as any child does whose parent has ended.
-                [child] => {
-                    let bound =
-                        self.with(|state, now| state.bind_child(now, *child, host_pid).map(drop));
-                    tracing::debug!(node = %self.id, %child, host_pid, ?bound, "found by its word");
-                }
-                // Threads that forked at the same time: which of them made it nobody can tell any more.
-                [_, _, ..] => crate::launch::kill(host_pid),
-                _ => {}
+        for (host_pid, words) in self.hosts_with_words(parent) {
+            if let [child] = words[..] {
+                let named = self.name_child(parent, child, host_pid);
+                tracing::debug!(node = %self.id, %child, host_pid, ?named, "found by its word");
             }
         }
+    }
+
+    /// The host processes without a name that have words of a parent's unnamed children, each with those that are unnamed still when it is its turn.
+    fn hosts_with_words(&self, parent: Pid) -> impl Iterator<Item = (u32, Vec<Pid>)> {
+        let unnamed = self.look(|state| state.unnamed(parent));
+        let hosts = (!unnamed.is_empty()).then(crate::host::all_processes).into_iter().flatten();
+        let is_free = |host_pid: &u32| {
+            self.look(|state| {
+                state.table.from_host(*host_pid).is_none() && !state.claims.contains_key(host_pid)
+            })
+        };
+        hosts.filter(is_free).filter_map(move |host_pid| {
+            let has_word = |child: &Pid| self.has_fork_word(parent, *child, host_pid);
+            let words: Vec<Pid> = unnamed.iter().copied().filter(has_word).collect();
+            (!words.is_empty()).then_some((host_pid, words))
+        })
     }
 
     /// Binds the child that rings, or gives the call back until its parent has spoken.

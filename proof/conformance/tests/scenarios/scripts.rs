@@ -592,6 +592,8 @@ END
     calls_about_processes_race = &with_rounds(40, 400, concat!("cat > r.c << 'END'\n", include_str!("../../../../guest/programs/races.c"), "\nEND\ncc -w -pthread -o r r.c && ./r 1 $rounds; echo $?"));
     /// A stop finds a thread between the kernel's clone and its return, while the new one makes calls.
     threads_begin_during_a_stop = concat!("cat > r.c << 'END'\n", include_str!("../../../../guest/programs/races.c"), "\nEND\ncc -w -pthread -o r r.c && ./r 1 200 thread stop; echo $?");
+    /// The same within fork(2): the child stops with its group, and not with its parent.
+    children_begin_during_a_stop = concat!("cat > u.c << 'END'\n", include_str!("../../../../guest/programs/unnamed.c"), "\nEND\ncc -w -o u u.c && DUNIX_PLACE=local ./u 100; echo $?");
     /// Who is stopped for seconds while he makes a name or a number goes on as if he had not been, and other nodes find it.
     names_outlast_long_stops = &naps(2, 6, "120 $rounds 2200 shm queue segment semaphore message");
     /// The same amid streams, sockets, locks and mappings.
