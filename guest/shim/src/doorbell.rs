@@ -39,11 +39,10 @@ pub(crate) fn freshly<T>(ask: impl Fn() -> T, is_granted: impl Fn(&T) -> bool) -
     const FRESH_FOR: Time = Time::of_millis(500);
     /// Other nodes may be that slow.
     const REPEATS_MAX: u32 = 2;
-    let now = || host::clock(host::CLOCK_MONOTONIC).unwrap_or(Time::ZERO);
     let mut repeats = 0;
     loop {
-        let (asked, answer) = (now(), ask());
-        if !is_granted(&answer) || now().since(asked) <= FRESH_FOR || repeats == REPEATS_MAX {
+        let (asked, answer) = (host::now(), ask());
+        if !is_granted(&answer) || host::now().since(asked) <= FRESH_FOR || repeats == REPEATS_MAX {
             return answer;
         }
         repeats += 1;
