@@ -348,7 +348,7 @@ pub const LIVES_UNTIL_EXEC: u64 = 1;
 /// syncfs(2): `a1` = the inode of a file of the volume; sync(2): 0. Returns 0 when all that this node has written there is on disk, or the first error.
 pub const OP_SYNC: u64 = 63;
 /// After mount(2), move_mount(2) or umount(2): `a1` = [`MOUNTED`] or [`UNMOUNTED`]. The caller's session stays on its node as long as it has
-/// mounts.
+/// mounts; the caller's ancestors in it are brought there first.
 pub const OP_MOUNTED: u64 = 57;
 /// See [`OP_MOUNTED`].
 pub const MOUNTED: u64 = 1;

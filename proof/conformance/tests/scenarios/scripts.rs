@@ -95,6 +95,9 @@ END
     /// mount(2): what a session has mounted its programs see, wherever they would run otherwise.
     own_mounts_are_seen = "mkdir m; mount -t tmpfs -o size=1M mine m && for i in 1 2 3; do
         echo $i | tee m/$i; cat m/*; stat -f -c '%T %b' m; done; mount --bind m/1 m/2; cat m/2; umount m/2; cat m/2; umount m; ls m; echo $?";
+    /// mount(2): so do the scripts that have had it mounted, of which each is started at another node.
+    scripts_see_their_mounts = r#"mkdir m; echo 'mount -t tmpfs mine m; echo in > m/f; cat m/f' > inner
+        echo 'sh inner; echo m/*; cat m/f; umount m; echo m/*' > outer; for i in 1 2 3; do sh outer; env true; done"#;
     /// shm_overview(7): /dev/shm is a folder as any other.
     memory_is_a_folder = include_str!("memory.sh");
     /// stat(2), access(2): files of /dev/shm are seen from all nodes.

@@ -1,16 +1,24 @@
 //! Who has left the namespaces in which guests begin (namespaces(7)) stays where it is: no other node has its own.
 
+use crate::Processes;
 use crate::call::{Caller, DoorbellCall};
 use crate::host::{self, Status};
 use crate::node::{Node, State};
 use crate::remote::MEMORY_FOLDER;
 use crate::remote::image::capture::Unmovable;
 use dunix_guest_abi::doorbell::MOUNTED;
+use dunix_ids::Pid;
 use dunix_linux::{Errno, Result, clone, kcmp};
+use dunix_wire::processes::{MoveWish, Refusal};
 use rustix::fs::{Mode, OFlags, fstat, open};
 use std::os::fd::{AsFd, AsRawFd};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
 
 const KINDS: [&str; 8] = ["user", "mnt", "net", "uts", "ipc", "cgroup", "pid", "time"];
+/// How long who has mounted waits for his ancestors to come.
+const GATHERED_WITHIN: Duration = Duration::from_secs(10);
 
 impl State {
     /// Forgets the mounts of sessions that have nobody here: their numbers may be given again.
@@ -21,27 +29,63 @@ impl State {
                 || locals.keys().any(|pid| table.session(*pid) == Some(*session))
         });
     }
+
+    fn count_mount(&mut self, session: Pid, is_mounted: bool) {
+        let count = self.mounters.get(&session).copied().unwrap_or_default();
+        match (is_mounted, count) {
+            (false, 0) => {}
+            (false, 1) => drop(self.mounters.remove(&session)),
+            (false, _) => drop(self.mounters.insert(session, count - 1)),
+            (true, _) => drop(self.mounters.insert(session, count.saturating_add(1))),
+        }
+    }
+}
+
+impl Processes {
+    /// Brings those of a session here that a process of this node descends from: they have had it mount, and go on with what they find.
+    async fn gather_ancestors(&self, mut pid: Pid, session: Pid) {
+        let next = |pid| {
+            let is_below =
+                |state: &State| pid != session && state.table.session(pid) == Some(session);
+            self.0.look(|state| {
+                state.table.parent(pid).filter(|it| *it != Pid::INIT && is_below(state))
+            })
+        };
+        let wish = MoveWish { no_wait: true, ..MoveWish::default() };
+        while let Some(parent) = next(pid) {
+            let stays_here = self.0.look(|state| state.table.check_move(parent).is_ok());
+            if !stays_here
+                && let Err(refusal) = self.move_to(parent, self.0.id, wish).await
+                && refusal != Refusal::AlreadyThere
+            {
+                return tracing::warn!(pid = %parent, %refusal, "it does not see what its session has mounted");
+            }
+            pid = parent;
+        }
+    }
 }
 
 impl Node {
     /// `OP_MOUNTED`: the caller's session has another mount, or one less, which other nodes do not have.
-    pub(crate) fn handle_mounted(&self, call: DoorbellCall) {
-        let noted = call.caller().map(|Caller { pid, host_tid, .. }| {
-            let is_apart = self.check_namespaces_alone(host_tid).is_err();
-            self.with(|state, _| {
-                let State { table, mounters, .. } = state;
-                let Some(session) = table.session(pid).filter(|_| !is_apart) else { return };
-                let count = mounters.get(&session).copied().unwrap_or_default();
-                match (call.arg(1) == MOUNTED, count) {
-                    (false, 0) => {}
-                    (false, 1) => drop(mounters.remove(&session)),
-                    (false, _) => drop(mounters.insert(session, count - 1)),
-                    (true, _) => drop(mounters.insert(session, count.saturating_add(1))),
-                }
-            });
-            0
+    pub(crate) fn handle_mounted(self: &Arc<Node>, call: DoorbellCall) {
+        let Caller { pid, host_tid, .. } = match call.caller() {
+            Ok(caller) => caller,
+            Err(errno) => return call.refuse(errno),
+        };
+        let is_mounted = call.arg(1) == MOUNTED;
+        let is_apart = self.check_namespaces_alone(host_tid).is_err();
+        let session = self.with(|state, _| {
+            let session = state.table.session(pid).filter(|_| !is_apart)?;
+            state.count_mount(session, is_mounted);
+            Some(session)
         });
-        call.conclude(noted);
+        let Some(session) = session.filter(|_| is_mounted) else { return call.answer(0) };
+        let processes = Processes(self.clone());
+        self.runtime.spawn(async move {
+            // Who has not come by then does without the mount.
+            let _ = timeout(GATHERED_WITHIN, processes.gather_ancestors(pid, session)).await;
+            call.answer(0);
+        });
     }
 
     /// Refuses a process that is in a namespace of its own, works in a folder of `/dev/shm`, or whose session has mounts: these are there on this node only.
