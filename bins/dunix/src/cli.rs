@@ -452,7 +452,7 @@ pub struct MoveArgs {
 /// Descriptors 0, 1 and 2 that are pipes or sockets of `dunix run` are not in the image, nor are terminals and whatever
 /// duplicates them: the process gets those of `dunix restore` instead. What else is shared with processes that are not in the image
 /// (pipes, shared memory, the offset of a file, children) is refused, for the reasons that `dunix move` has; so are locked files, and
-/// sockets but for pairs (socketpair(2)).
+/// sockets but for pairs (socketpair(2)), listeners of TCP, and those of UDP that are not connected.
 ///
 /// With --with-children all that descends from the process is in the image, from the same instant. What runs at other nodes is moved to
 /// its node first. A pipeline over several nodes whose reader lags is refused: see dunix run --local.
