@@ -6,6 +6,7 @@
 //! It lies in the shim's own file, at [`ARENA_AT`]: so a process has what its next image needs, and is given no descriptor for an exec.
 
 use crate::cpuid;
+use crate::network::Destination;
 use crate::renumbering::Renumbering;
 use core::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
@@ -58,9 +59,8 @@ pub struct NodeFacts {
     pub devices: Renumbering<DEVICES_MAX>,
     /// This node's number ([`NodeFacts::shown_file`]).
     pub node: AtomicU32,
-    /// Bit `port % 32` of word `port / 32`: a datagram to the loopback port gets where it should when this
-    /// node's kernel sends it ([`OP_SEND`](crate::doorbell::OP_SEND)).
-    pub settled_ports: [AtomicU32; PORT_WORDS],
+    /// Bit `port % 32` of word `port / 32`: the port [is settled](NodeFacts::is_settled).
+    settled_ports: [AtomicU32; PORT_WORDS],
     /// The device that all pipes have (`st_dev`), as the kernel packs it; 0: none has come from another node.
     pub pipes_device: AtomicU32,
     /// The same of sockets.
@@ -79,9 +79,42 @@ pub struct NodeFacts {
     /// Files of `/dev/shm` that have, with what [`NodeFacts::shown_file`] has made of their first number: by that C libraries know a semaphore
     /// again (sem_open(3)).
     pub memory_files: Renumbering<MEMORY_FILES_MAX>,
+    /// Groups that [are settled](NodeFacts::is_settled), as words, each at the place of its hash. Of two with one place, one is asked about again.
+    settled_groups: [AtomicU64; GROUP_WORDS],
 }
 
 impl NodeFacts {
+    /// Whether a datagram gets where it should when this node's kernel sends it ([`OP_SEND`](crate::doorbell::OP_SEND)).
+    #[must_use]
+    #[inline]
+    pub fn is_settled(&self, to: Destination) -> bool {
+        let (word, bit) = self.place_of_port(to.port);
+        word.load(Ordering::Acquire) & bit != 0
+            && (to.group.is_none()
+                || self.place_of_group(to).load(Ordering::Acquire) == to.to_word())
+    }
+
+    /// Says that of a port, or of a group at a port.
+    pub fn settle(&self, to: Destination, is_settled: bool) {
+        let (word, bit) = self.place_of_port(to.port);
+        match (to.group, is_settled) {
+            (None, true) => drop(word.fetch_or(bit, Ordering::AcqRel)),
+            (None, false) => drop(word.fetch_and(!bit, Ordering::AcqRel)),
+            (Some(_), true) => self.place_of_group(to).store(to.to_word(), Ordering::Release),
+            (Some(_), false) => self.place_of_group(to).store(0, Ordering::Release),
+        }
+    }
+
+    fn place_of_port(&self, port: u16) -> (&AtomicU32, u32) {
+        (&self.settled_ports[usize::from(port / 32)], 1 << (port % 32))
+    }
+
+    fn place_of_group(&self, to: Destination) -> &AtomicU64 {
+        // Fibonacci hashing (Knuth, 6.4).
+        let [highest, ..] = to.to_word().wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes();
+        &self.settled_groups[usize::from(highest)]
+    }
+
     /// Whether any file here is the tree's or a volume's. On a node with its host's root there may be none.
     #[must_use]
     pub fn has_volumes(&self) -> bool {
@@ -156,7 +189,9 @@ pub const fn split_device(packed: u32) -> (u32, u32) {
 }
 
 /// Words of a bit for each port.
-pub const PORT_WORDS: usize = 65536 / 32;
+const PORT_WORDS: usize = 65536 / 32;
+/// One for each value of a byte.
+const GROUP_WORDS: usize = 256;
 
 /// All of an arena. It has nothing but atomic words, all 0 at first.
 #[repr(C)]

@@ -98,8 +98,8 @@ pub const OP_BOUND: u64 = 23;
 /// exists on this node (the program's own, or the daemon's that leads to the owner's node), if it exists anywhere.
 pub const OP_CONNECT: u64 = 24;
 /// Before a datagram goes to a loopback port that is not
-/// [settled](crate::arena::NodeFacts::settled_ports): `a1` = port. On success it goes to the socket of
-/// that port, wherever that is.
+/// [settled](crate::arena::NodeFacts::is_settled): `a1` = [where](crate::network::Destination::to_word). On success it goes to the sockets of
+/// that port, wherever they are.
 pub const OP_SEND: u64 = 52;
 /// A call on a descriptor whose file offset or queue lives at another node (see [`OP_START`]'s
 /// `remote_fds`). `a1` = `*mut RemoteCall`. Returns as the call does, or `-EAGAIN` (in flight:

@@ -12,6 +12,7 @@ pub mod cpuid;
 pub mod doorbell;
 pub mod layout;
 pub mod moving;
+pub mod network;
 pub mod proc_text;
 pub mod program_copy;
 pub mod renumbering;
@@ -21,11 +22,8 @@ pub mod signal;
 pub mod slot;
 pub mod tree;
 
-/// The address that all nodes have beside loopback, and that leads to all; no network has it (RFC 2544).
-pub const FABRIC_ADDRESS: core::net::Ipv4Addr = core::net::Ipv4Addr::new(198, 18, 0, 100);
-
 /// The major number of all slaves of a devpts; the minor one is the number of the terminal (pts(4)).
 pub const PTS_MAJOR: u32 = 136;
 
 /// The version of everything in this crate; shim and daemon refuse each other if it differs.
-pub const ABI_VERSION: u32 = 43;
+pub const ABI_VERSION: u32 = 44;

@@ -115,7 +115,7 @@ pub enum NameMessage {
 pub struct Datagram {
     /// Where its sender is bound, at its sender's node.
     pub from: SocketAddr,
-    /// The receiver's loopback address at its node.
+    /// The receiver's loopback address at its node, or one of multicast or broadcast.
     pub to: SocketAddr,
     /// Its hop limit and its traffic class.
     pub marks: [u8; 2],

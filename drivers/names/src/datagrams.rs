@@ -15,9 +15,10 @@
 
 use crate::sockets::Kind;
 use crate::stand_ins::{Original, Removed, StandIns};
-use crate::{Names, NamesError, is_local, is_own, lock, refusal};
+use crate::{Names, NamesError, groups, is_for_many, is_local, is_own, lock, refusal};
+use dunix_guest_abi::network::Destination;
 use dunix_ids::NodeId;
-use dunix_linux::datagrams::{self as host, Ends, Marks};
+use dunix_linux::datagrams::{self as host, Details, Ends, Marks};
 use dunix_registry::{Reservation, WatchedPorts};
 use dunix_transport::MeshError;
 use dunix_wire::Topic;
@@ -25,7 +26,7 @@ use dunix_wire::names::{Datagram, NameCall, NameMessage, NameReply, NodePorts, P
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsFd;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
@@ -39,9 +40,11 @@ const DATAGRAM_BYTES: usize = 1 << 16;
 /// How long a datagram waits for room to its node, and how often; then it is dropped.
 const ROOM_PAUSE: Duration = Duration::from_millis(1);
 const ROOM_TURNS_MAX: u32 = 100;
+/// How often a stand-in tries to send one. A way out complains at any time of those for many, which it gets as well.
+const SEND_TURNS_MAX: u32 = 8;
 
-/// Told of ports that have become settled, or are so no more.
-type Settled = Box<dyn Fn(u16, bool) + Send + Sync>;
+/// Told of ports and groups that have become settled, or are so no more.
+type Settled = Box<dyn Fn(Destination, bool) + Send + Sync>;
 
 /// What a node knows about ports of datagrams.
 pub(crate) struct Datagrams {
@@ -92,8 +95,23 @@ impl Datagrams {
     fn mark(&self, known: &mut Known, port: u16, is_settled: bool) {
         let is_changed =
             if is_settled { known.settled.insert(port) } else { known.settled.remove(&port) };
-        if is_changed && let Some(settled) = self.settled.get() {
-            settled(port, is_settled);
+        if is_changed {
+            self.publish(Destination { port, group: None }, is_settled);
+        }
+    }
+
+    /// Has what is sent to a group go the way of its port.
+    fn settle_group(&self, group: Destination) {
+        let mut known = lock(&self.known);
+        if let Some(forgotten) = known.stand_ins.want(group) {
+            self.publish(forgotten, false);
+        }
+        self.publish(group, true);
+    }
+
+    fn publish(&self, to: Destination, is_settled: bool) {
+        if let Some(settled) = self.settled.get() {
+            settled(to, is_settled);
         }
     }
 
@@ -128,8 +146,8 @@ impl Datagrams {
 }
 
 impl Names {
-    /// Has `settled` told of each UDP port whether [`Names::prepare_send`] need not be asked from now on.
-    pub fn set_settled(&self, settled: impl Fn(u16, bool) + Send + Sync + 'static) {
+    /// Has `settled` told of each UDP port, and each group at one, whether [`Names::prepare_send`] need not be asked from now on.
+    pub fn set_settled(&self, settled: impl Fn(Destination, bool) + Send + Sync + 'static) {
         // A node sets it once.
         let _ = self.0.datagrams.settled.set(Box::new(settled));
     }
@@ -140,11 +158,14 @@ impl Names {
     /// # Errors
     /// The coordinator does not answer; the caller lets the datagram go where it may.
     pub async fn prepare_send(&self, address: SocketAddr) -> Result<(), NamesError> {
-        let port = address.port();
-        if port == 0
-            || !is_own(address.ip())
-            || lock(&self.0.datagrams.known).settled.contains(&port)
-        {
+        let to @ Destination { port, group } = Destination::of(address);
+        if port == 0 || !is_own(address.ip()) {
+            return Ok(());
+        }
+        if group.is_some() {
+            self.0.datagrams.settle_group(to);
+        }
+        if lock(&self.0.datagrams.known).settled.contains(&port) {
             return Ok(());
         }
         if self.is_blocked(port) {
@@ -284,7 +305,7 @@ impl Names {
     /// Sends a peer's datagram to the program that it is for, from the sender's stand-in.
     pub(crate) fn deliver(&self, node: NodeId, datagram: Datagram) {
         let Datagram { from, to, marks, bytes } = datagram;
-        if !is_local(to.ip()) || !is_local(from.ip()) || from.is_ipv4() != to.is_ipv4() {
+        if !is_within(from.ip(), to.ip()) {
             tracing::warn!(%node, %to, "a datagram for no address of the fabric");
             return;
         }
@@ -339,8 +360,8 @@ impl Names {
 
     async fn pass_on(&self, at: SocketAddr, ends: Ends, marks: Marks, bytes: Vec<u8>) {
         let original = lock(&self.0.datagrams.known).stand_ins.used_at(at);
-        let is_within = is_local(ends.own) && is_local(ends.other.ip());
-        let Some(Original { node, address }) = original.filter(|_| is_within) else { return };
+        let original = original.filter(|_| is_within(ends.other.ip(), ends.own));
+        let Some(Original { node, address }) = original else { return };
         let (from, to) = (ends.other, SocketAddr::new(ends.own, address.port()));
         let message = NameMessage::Datagram(Datagram { from, to, marks, bytes });
         let message = dunix_wire::encode(&message);
@@ -385,18 +406,19 @@ impl Names {
     }
 }
 
+/// Whether a datagram is from a program of the fabric, and for such.
+fn is_within(from: IpAddr, to: IpAddr) -> bool {
+    is_local(from) && (is_local(to) || is_for_many(to)) && from.is_ipv4() == to.is_ipv4()
+}
+
 fn news_of(port: u16, (holder, version): (Option<NodeId>, u64)) -> PortNews {
     PortNews { port, holder, version }
 }
 
-/// sendto(2), again if the first reports an earlier datagram's refusal.
+/// sendto(2), again if it fails: it may report what has become of an earlier datagram instead.
 fn send(socket: &UdpSocket, bytes: &[u8], ends: Ends, marks: Marks) -> io::Result<()> {
-    let send = || -> io::Result<usize> { Ok(host::send(socket.as_fd(), bytes, ends, marks)?) };
-    match send() {
-        Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => send(),
-        other => other,
-    }
-    .map(drop)
+    let send = || host::send(socket.as_fd(), bytes, ends, marks).map(drop);
+    Ok((1..SEND_TURNS_MAX).fold(send(), |sent, _| sent.or_else(|_| send()))?)
 }
 
 /// Takes a datagram that waits in a stand-in.
@@ -406,7 +428,11 @@ fn receive(socket: &UdpSocket) -> io::Result<(Vec<u8>, Ends, Marks)> {
         static BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; DATAGRAM_BYTES]);
     }
     BUFFER.with_borrow_mut(|buffer| {
-        let (bytes, ends, marks) = host::receive(socket.as_fd(), buffer)?;
+        let (bytes, Details { mut ends, marks, interface }) =
+            host::receive(socket.as_fd(), buffer)?;
+        if is_for_many(ends.own) {
+            ends.other.set_ip(groups::source(socket.as_fd(), ends.other.ip(), interface));
+        }
         Ok((buffer[..bytes].to_vec(), ends, marks))
     })
 }

@@ -4,7 +4,9 @@
 //! Where a stand-in has another port than its original, because that is taken here, programs of this node
 //! know the original by the stand-in's. One of IPv4 has all loopback addresses, and is called by the first.
 
+use crate::groups::Groups;
 use crate::sockets;
+use dunix_guest_abi::network::Destination;
 use dunix_ids::NodeId;
 use dunix_linux::datagrams;
 use socket2::{Domain, Socket, Type};
@@ -61,6 +63,7 @@ pub(crate) struct StandIns {
     all: BTreeMap<SocketAddr, StandIn>,
     by_original: BTreeMap<Original, SocketAddr>,
     uses: u64,
+    groups: Groups,
 }
 
 /// Stand-ins that were removed. Their addresses are free once their tasks have ended.
@@ -112,6 +115,21 @@ impl StandIns {
 
     pub(crate) fn has_port(&self, port: u16) -> bool {
         LOOPBACKS.iter().any(|ip| self.all.contains_key(&SocketAddr::new(*ip, port)))
+    }
+
+    /// Has the stand-ins of a port get what is sent to a group, also later ones. Returns the group of which that holds no longer.
+    pub(crate) fn want(&mut self, group: Destination) -> Option<Destination> {
+        let forgotten = self.groups.want(group);
+        self.follow(group.port);
+        forgotten
+    }
+
+    /// Has this node be a member of the groups of a port, if there is a stand-in to get their datagrams.
+    fn follow(&mut self, port: u16) {
+        match self.all.contains_key(&(Ipv4Addr::LOCALHOST, port).into()) {
+            true => self.groups.join(port),
+            false => self.groups.leave(port),
+        }
     }
 
     /// The stand-in of a sender; `open` starts a task for a new one.
@@ -176,6 +194,7 @@ impl StandIns {
         let stand_in = StandIn { original, is_led, socket: socket.clone(), task, used: self.uses };
         self.all.insert(address, stand_in);
         self.by_original.insert(original, address);
+        self.follow(address.port());
         Ok(socket)
     }
 
@@ -201,6 +220,7 @@ impl StandIns {
         for address in unwanted {
             if let Some(stand_in) = self.all.remove(&address) {
                 self.forget_original(stand_in.original, address);
+                self.follow(address.port());
                 stand_in.task.abort();
                 removed.0.push(stand_in.task);
             }
@@ -215,11 +235,19 @@ impl StandIns {
     }
 }
 
-/// A socket that has a port at all loopback addresses of a family. Within the runtime.
+/// A socket that has a port at all loopback addresses of a family; with IPv4 at all others, too. Within the runtime.
 fn socket_at(address: SocketAddr) -> io::Result<UdpSocket> {
     let socket = Socket::new(Domain::for_address(address), Type::DGRAM, None)?;
-    socket.bind_device(Some(b"lo"))?;
-    let ip = if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { address.ip() };
+    let ip = if address.is_ipv4() {
+        socket.set_broadcast(true)?;
+        // For datagrams that have no other limit.
+        socket.set_multicast_ttl_v4(0)?;
+        Ipv4Addr::UNSPECIFIED.into()
+    } else {
+        // The mesh may have the same port at its own interface.
+        socket.bind_device(Some(b"lo"))?;
+        address.ip()
+    };
     socket.bind(&SocketAddr::new(ip, address.port()).into())?;
     socket.set_nonblocking(true)?;
     datagrams::keep_refusals(socket.as_fd(), address.is_ipv6())?;

@@ -190,8 +190,8 @@ impl Processes {
 
     /// Says whether processes may send datagrams to a loopback port without asking
     /// ([`OP_SEND`](dunix_guest_abi::doorbell::OP_SEND)) from now on.
-    pub fn settle_port(&self, port: u16, is_settled: bool) {
-        self.0.arena.settle_port(port, is_settled);
+    pub fn settle(&self, to: dunix_guest_abi::network::Destination, is_settled: bool) {
+        self.0.arena.settle(to, is_settled);
     }
 
     /// Has guests see the fabric's number of a volume from now on where this node's file system is `own` (`st_dev`). To be

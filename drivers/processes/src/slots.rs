@@ -3,6 +3,7 @@
 use dunix_guest_abi::arena::{SLOT_PARK, SLOTS, Slot, volume_device};
 use dunix_guest_abi::cpuid;
 use dunix_guest_abi::moving::wake_bit;
+use dunix_guest_abi::network::Destination;
 use dunix_guest_abi::renumbering::{Full, Renumbering};
 use dunix_ids::{Ino, NodeId, Pid, VolumeId};
 use dunix_keeper::protocol::Meant;
@@ -222,12 +223,8 @@ impl SlotArena {
     }
 
     /// Publishes whether datagrams to a port need not be asked about.
-    pub(crate) fn settle_port(&self, port: u16, is_settled: bool) {
-        let (word, bit) = (&self.0.facts.settled_ports[usize::from(port) / 32], 1 << (port % 32));
-        match is_settled {
-            true => word.fetch_or(bit, Ordering::AcqRel),
-            false => word.fetch_and(!bit, Ordering::AcqRel),
-        };
+    pub(crate) fn settle(&self, to: Destination, is_settled: bool) {
+        self.0.facts.settle(to, is_settled);
     }
 
     /// Tells a process that an answer `EAGAIN` may have changed.

@@ -69,12 +69,6 @@ pub(crate) fn node_facts() -> &'static NodeFacts {
     unsafe { &*(address as *const NodeFacts) }
 }
 
-/// Whether a datagram to a loopback port gets where it should when this node's kernel sends it.
-pub(crate) fn is_settled(port: u16) -> bool {
-    let word = node_facts().settled_ports.get(usize::from(port / 32));
-    word.is_some_and(|word| word.load(Ordering::Acquire) & 1 << (port % 32) != 0)
-}
-
 /// How a wait on the slot ended.
 #[derive(PartialEq, Eq)]
 pub(crate) enum Wake {

@@ -37,7 +37,7 @@ fn options_of(is_ipv6: bool) -> (i32, [(i32, i32); 2]) {
 /// The ends of a datagram, as a socket sees them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Ends {
-    /// The socket's own: one of IPv4 has all of 127.0.0.0/8, one of IPv6 `::1`.
+    /// The socket's own: one of IPv4 has all of its machine's and those for many, one of IPv6 `::1`.
     pub own: IpAddr,
     pub other: SocketAddr,
 }
@@ -53,11 +53,20 @@ pub fn ask_for_details(socket: BorrowedFd<'_>, is_ipv6: bool) -> Result<()> {
     all.try_for_each(|option| set_option(socket, level, option))
 }
 
-/// Takes a datagram without waiting: its length, its ends, and its marks.
+/// What comes with a datagram.
+#[derive(Clone, Copy, Debug)]
+pub struct Details {
+    pub ends: Ends,
+    pub marks: Marks,
+    /// The index of the interface by which it has come; 0 with IPv6.
+    pub interface: u32,
+}
+
+/// Takes a datagram without waiting: its length, and its details.
 ///
 /// # Errors
 /// What recvmsg(2) reports.
-pub fn receive(socket: BorrowedFd<'_>, body: &mut [u8]) -> Result<(usize, Ends, Marks)> {
+pub fn receive(socket: BorrowedFd<'_>, body: &mut [u8]) -> Result<(usize, Details)> {
     let message = messages::receive(socket, body, libc::MSG_DONTWAIT)?;
     let ends = ends_of(&message).ok_or(Errno::PROTO)?;
     // A byte, or a number whose lowest comes first.
@@ -65,7 +74,9 @@ pub fn receive(socket: BorrowedFd<'_>, body: &mut [u8]) -> Result<(usize, Ends, 
     let [Some(hops), Some(class)] = options_of(ends.other.is_ipv6()).1.map(told) else {
         return Err(Errno::PROTO);
     };
-    Ok((message.bytes, ends, [hops, class]))
+    let info = control_of(&message, libc::IP_PKTINFO).and_then(<[u8]>::first_chunk);
+    let interface = info.copied().map_or(0, u32::from_ne_bytes);
+    Ok((message.bytes, Details { ends, marks: [hops, class], interface }))
 }
 
 fn ends_of(message: &messages::Message) -> Option<Ends> {
@@ -97,14 +108,17 @@ fn control_of(message: &messages::Message, kind: i32) -> Option<&[u8]> {
     }
 }
 
-/// Sends a datagram with these marks, without waiting.
+/// Sends a datagram with these marks, without waiting. No message can have a hop limit of 0 with IPv4: then it is the socket's.
 ///
 /// # Errors
 /// What sendmsg(2) reports.
 pub fn send(socket: BorrowedFd<'_>, body: &[u8], ends: Ends, marks: Marks) -> Result<usize> {
     let (level, [(_, hops), (_, class)]) = options_of(ends.other.is_ipv6());
     let number = |mark: u8| i32::from(mark).to_ne_bytes().to_vec();
-    let control = &mut vec![(level, hops, number(marks[0])), (level, class, number(marks[1]))];
+    let control = &mut vec![(level, class, number(marks[1]))];
+    if marks[0] != 0 || ends.other.is_ipv6() {
+        control.push((level, hops, number(marks[0])));
+    }
     if let IpAddr::V4(own) = ends.own {
         control.push((level, libc::IP_PKTINFO, [[0; 4], own.octets(), [0; 4]].concat()));
     }

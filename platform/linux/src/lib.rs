@@ -28,6 +28,7 @@ pub mod idlers;
 pub mod jitter;
 pub mod kcmp;
 pub mod map_query;
+pub mod memberships;
 pub mod messages;
 pub mod mounts;
 pub mod notices;

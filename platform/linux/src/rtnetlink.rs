@@ -1,5 +1,5 @@
 //! The few requests of rtnetlink(7) that a link between nodes needs: bridge, veth pair, up, down,
-//! a loopback address.
+//! a loopback address, routes.
 //!
 //! A [`RouteSocket`] acts on the network namespace in which it was opened, wherever its owner goes
 //! later. Each request waits for the kernel's acknowledgement, which the kernel gives before the
@@ -78,7 +78,7 @@ impl RouteSocket {
             info.string(libc::IFLA_INFO_KIND, "veth");
             info.nested(libc::IFLA_INFO_DATA, |data| {
                 data.nested(VETH_INFO_PEER, |end| {
-                    end.link_header(0, None);
+                    end.link_header(0, NO_FLAG);
                     end.string(libc::IFLA_IFNAME, peer);
                     end.bytes(libc::IFLA_NET_NS_FD, &namespace);
                 });
@@ -116,7 +116,15 @@ impl RouteSocket {
     /// # Errors
     /// `ENODEV` if there is no such interface, `EPERM`.
     pub fn set_up(&self, index: u32, up: bool) -> io::Result<()> {
-        self.perform(Request::change_link(index, up))
+        self.perform(Request::change_link(index, (IFF_UP, up)))
+    }
+
+    /// Has an interface say that it takes multicast (`IFF_MULTICAST`), by which programs choose one.
+    ///
+    /// # Errors
+    /// As [`RouteSocket::set_up`].
+    pub fn offer_multicast(&self, index: u32) -> io::Result<()> {
+        self.perform(Request::change_link(index, (libc::IFF_MULTICAST.cast_unsigned(), true)))
     }
 
     /// Makes an interface a port of a bridge, and sets it up.
@@ -124,7 +132,7 @@ impl RouteSocket {
     /// # Errors
     /// `ENODEV` if there is no such interface, `EPERM`.
     pub fn add_port(&self, index: u32, bridge: u32) -> io::Result<()> {
-        let mut request = Request::change_link(index, true);
+        let mut request = Request::change_link(index, (IFF_UP, true));
         request.bytes(libc::IFLA_MASTER, &bridge.to_ne_bytes());
         self.perform(request)
     }
@@ -148,6 +156,22 @@ impl RouteSocket {
         self.perform(request)
     }
 
+    /// Has multicast and broadcast of IPv4 go by an interface, from one of its addresses, unless there is a default route.
+    ///
+    /// # Errors
+    /// `ENODEV` if there is no such interface, `EEXIST` if it has been called, `EPERM`.
+    pub fn route_to_many(&self, index: u32, source: Ipv4Addr) -> io::Result<()> {
+        for (first, bits) in [(Ipv4Addr::new(224, 0, 0, 0), 4), (Ipv4Addr::BROADCAST, 32)] {
+            // That table comes after the main one (ip-rule(8)).
+            let kind = [libc::RT_TABLE_DEFAULT, libc::RT_SCOPE_LINK, libc::RTN_UNICAST];
+            let mut route = Request::new_route(AddressFamily::INET, bits, kind, index);
+            route.bytes(libc::RTA_DST, &first.octets());
+            route.bytes(libc::RTA_PREFSRC, &source.octets());
+            self.perform(route)?;
+        }
+        Ok(())
+    }
+
     /// Has all that is sent from a loopback address stay on this interface, whoever it is for: a socket here that has the address of
     /// somebody elsewhere gets its answers then (ip-rule(8)).
     ///
@@ -158,14 +182,9 @@ impl RouteSocket {
         let (loopback, alone) =
             (Ipv4Addr::new(127, 0, 0, 0).octets(), Ipv6Addr::LOCALHOST.octets());
         for (family, source, bits) in [(four, &loopback[..], 8), (six, &alone[..], 128)] {
+            let kind = [ANSWERS_TABLE, libc::RT_SCOPE_HOST, libc::RTN_LOCAL];
+            self.perform(Request::new_route(family, 0, kind, index))?;
             let family = family.as_raw().to_ne_bytes()[0];
-            let mut route = Request::new(libc::RTM_NEWROUTE);
-            let (protocol, scope, kind) =
-                (libc::RTPROT_STATIC, libc::RT_SCOPE_HOST, libc::RTN_LOCAL);
-            route.message.extend([family, 0, 0, 0, ANSWERS_TABLE, protocol, scope, kind]);
-            route.message.extend([0; 4]);
-            route.bytes(libc::RTA_OIF, &index.to_ne_bytes());
-            self.perform(route)?;
             let mut rule = Request::new(libc::RTM_NEWRULE);
             rule.message.extend([family, 0, bits, 0, ANSWERS_TABLE, 0, 0, FR_ACT_TO_TBL]);
             rule.message.extend([0; 4]);
@@ -194,8 +213,8 @@ const FRA_SRC: u16 = 2;
 const FR_ACT_TO_TBL: u8 = 1;
 /// The table of [`RouteSocket::answer_on_loopback`], one that nobody else has in a namespace of our own.
 const ANSWERS_TABLE: u8 = 100;
-/// Where `nlmsg_flags` lies in a message.
-const FLAGS_AT: usize = 6;
+const IFF_UP: u32 = libc::IFF_UP.cast_unsigned();
+const NO_FLAG: (u32, bool) = (0, false);
 /// Where the error lies in an `NLMSG_ERROR` message.
 const ERROR_AT: usize = 16;
 
@@ -206,11 +225,25 @@ pub(crate) struct Request {
 
 impl Request {
     /// One about an interface that is there.
-    fn change_link(index: u32, up: bool) -> Request {
-        let mut request = Request::new_link(index, Some(up));
-        request.message[FLAGS_AT..FLAGS_AT + 2]
-            .copy_from_slice(&flags(libc::NLM_F_REQUEST | libc::NLM_F_ACK).to_ne_bytes());
+    fn change_link(index: u32, flag: (u32, bool)) -> Request {
+        let mut request =
+            Self::with_flags(libc::RTM_NEWLINK, libc::NLM_F_REQUEST | libc::NLM_F_ACK);
+        request.link_header(index, flag);
         request
+    }
+
+    /// Starts an `RTM_NEWROUTE` to a network of so many bits by an interface.
+    fn new_route(
+        family: AddressFamily,
+        bits: u8,
+        [table, scope, kind]: [u8; 3],
+        index: u32,
+    ) -> Self {
+        let (mut route, family) = (Self::new(libc::RTM_NEWROUTE), family.as_raw().to_ne_bytes()[0]);
+        route.message.extend([family, bits, 0, 0, table, libc::RTPROT_STATIC, scope, kind]);
+        route.message.extend([0; 4]);
+        route.bytes(libc::RTA_OIF, &index.to_ne_bytes());
+        route
     }
 
     /// Starts a request that creates.
@@ -241,16 +274,16 @@ impl Request {
     /// Starts an `RTM_NEWLINK` that creates.
     fn new_link(index: u32, up: Option<bool>) -> Self {
         let mut request = Self::new(libc::RTM_NEWLINK);
-        request.link_header(index, up);
+        request.link_header(index, up.map_or(NO_FLAG, |up| (IFF_UP, up)));
         request
     }
 
-    fn link_header(&mut self, index: u32, up: Option<bool>) {
-        const IFF_UP: u32 = libc::IFF_UP as u32;
+    /// With a flag (`IFF_*`) that is to be set or cleared.
+    fn link_header(&mut self, index: u32, (flag, is_set): (u32, bool)) {
         self.message.extend([0; 4]);
         self.message.extend(index.to_ne_bytes());
-        self.message.extend(if up == Some(true) { IFF_UP } else { 0 }.to_ne_bytes());
-        self.message.extend(if up.is_some() { IFF_UP } else { 0 }.to_ne_bytes());
+        self.message.extend(if is_set { flag } else { 0 }.to_ne_bytes());
+        self.message.extend(flag.to_ne_bytes());
     }
 
     fn bytes(&mut self, kind: u16, value: &[u8]) {

@@ -4,7 +4,7 @@
 //! Listed is what can be asked back, needs no right, and is a plain value or a short filter. Some values do need one (`SO_PRIORITY`,
 //! `IP_OPTIONS`): who sets them for others has `CAP_NET_ADMIN` and `CAP_NET_RAW` [put aside](crate::capabilities::put_aside).
 
-use crate::{Errno, Result, check};
+use crate::{Errno, Result, check, memberships};
 use libc::{IPPROTO_IP, IPPROTO_IPV6, IPPROTO_TCP, IPPROTO_UDP, SOL_SOCKET};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with, sockopt};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
@@ -180,7 +180,7 @@ const LISTED: [(i32, &[i32]); 6] = [
     (SOL_SOCKET, &[libc::SO_PRIORITY]),
 ];
 
-/// The listed options in which a socket differs from a new one of its kind.
+/// The listed options in which a socket differs from a new one of its kind, and its [`memberships`].
 ///
 /// # Errors
 /// What getsockopt(2) reports of what is no socket; what socket(2) reports.
@@ -193,11 +193,13 @@ pub fn settings_of(socket: BorrowedFd<'_>) -> Result<Vec<Setting>> {
         is_set.then(|| (level, name, as_it_was_set((level, name), value)))
     };
     let its = listed().filter(|(level, _)| family != AddressFamily::UNIX || *level == SOL_SOCKET);
-    Ok(its.filter_map(differs).collect())
+    let may_be_member = kind == SocketType::DGRAM && option_memory(socket) != 0;
+    let groups = if may_be_member { memberships::of(socket) } else { Vec::new() };
+    Ok(its.filter_map(differs).chain(groups).collect())
 }
 
 /// Whether a new socket with its [settings](settings_of) would do for it. Not so with a layer (`TCP_ULP`), or with what the kernel does not tell
-/// but for the memory that it takes: keys (`TCP_MD5SIG`), groups of multicast, headers of IPv6, a filter of bpf(2).
+/// but for the memory that it takes: keys (`TCP_MD5SIG`), groups and headers of IPv6, a filter of bpf(2).
 #[must_use]
 pub fn has_only_settings(socket: BorrowedFd<'_>) -> bool {
     const TCP_ULP: i32 = 31;
@@ -228,7 +230,8 @@ pub fn set_all(socket: BorrowedFd<'_>, settings: &[Setting]) -> Result<()> {
 /// # Errors
 /// `ENOPROTOOPT` if it is not listed, `EINVAL` for a longer filter than is ever told, else what setsockopt(2) reports.
 pub fn set(socket: BorrowedFd<'_>, (level, name, value): &Setting) -> Result<()> {
-    if !listed().any(|option| option == (*level, *name)) {
+    let joins = *level == IPPROTO_IP && memberships::OPTIONS.contains(name);
+    if !joins && !listed().any(|option| option == (*level, *name)) {
         return Err(Errno::NOPROTOOPT);
     }
     if (*level, *name) == FILTER {
@@ -414,10 +417,19 @@ fn get(socket: BorrowedFd<'_>, level: i32, name: i32) -> Result<Vec<u8>> {
         (SOL_SOCKET, libc::SO_PEERGROUPS) => GROUPS_MAX * size_of::<u32>(),
         _ => VALUE_BYTES_MAX,
     };
-    let mut value = vec![0; room];
+    ask(socket, (level, name), vec![0; room])
+}
+
+/// getsockopt(2) of an option whose value holds no address, with what is in its room before.
+pub(crate) fn ask(
+    socket: BorrowedFd<'_>,
+    (level, name): (i32, i32),
+    mut value: Vec<u8>,
+) -> Result<Vec<u8>> {
     let mut bytes = libc::socklen_t::try_from(value.len()).map_err(|_| Errno::INVAL)?;
     let (raw, at) = (socket.as_raw_fd(), value.as_mut_ptr().cast());
-    // SAFETY: the kernel writes the value, of the length given at most, and that length.
+    // SAFETY: the kernel writes the value, of the length given at most, and that length. For `IP_MSFILTER` it goes by the count in the value, which
+    // is of the room that follows.
     check(unsafe { libc::getsockopt(raw, level, name, at, &raw mut bytes) }.into())?;
     value.truncate(bytes as usize);
     Ok(value)

@@ -24,6 +24,7 @@ use crate::switch::NODE_INTERFACE;
 use dunix_admin_api::{
     DESCRIPTOR_ADMIN, DESCRIPTOR_GUEST_DOORS, DESCRIPTOR_LIFELINE, GUEST_DOORS_VARIABLE,
 };
+use dunix_guest_abi::network::FABRIC_ADDRESS;
 use dunix_linux::clone::{Forked, Namespaces, Parent, become_root, fork_into};
 use dunix_linux::descriptors::keep_only;
 use dunix_linux::guest_space::make_root;
@@ -143,7 +144,9 @@ fn bring_loopback_up(network: &OwnedFd) -> io::Result<()> {
     let route = RouteSocket::open()?;
     let loopback = route.index("lo")?;
     route.set_up(loopback, true)?;
-    Ok(route.add_own_address(loopback, dunix_guest_abi::FABRIC_ADDRESS, 32)?)
+    route.add_own_address(loopback, FABRIC_ADDRESS, 32)?;
+    route.offer_multicast(loopback)?;
+    Ok(route.route_to_many(loopback, FABRIC_ADDRESS)?)
 }
 
 /// Opens what the node may share; and says what there is not, without which it starts all the same.
@@ -249,6 +252,8 @@ fn bring_network_up(has_link: bool) -> io::Result<()> {
     }
     // The guests' root does not own the network namespace, and yet serves on low ports.
     fs::write("/proc/sys/net/ipv4/ip_unprivileged_port_start", "0")?;
+    // Nor has he raw sockets: ping(8) takes those of icmp(7) then.
+    fs::write("/proc/sys/net/ipv4/ping_group_range", format!("0 {}", ID_COUNT - 1))?;
     if let Some(interface) = link {
         let route = RouteSocket::open()?;
         route.set_up(route.index(interface)?, true)?;

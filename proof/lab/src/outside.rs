@@ -8,16 +8,17 @@
 
 use crate::packets::Packets;
 use crate::roles::{Role, start};
+use dunix_guest_abi::network::OUTSIDE_INTERFACE;
+use dunix_linux::rtnetlink::RouteSocket;
 use rustix::io::{FdFlags, fcntl_setfd};
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use std::io::{self, Read};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::process::{Child, Command};
 use std::time::Duration;
 
 const PROGRAM: &str = "slirp4netns";
-/// The node's interface.
-const INTERFACE: &str = "tap0";
-/// The node gets the hundredth of them, which is [the fabric's](dunix_guest_abi::FABRIC_ADDRESS).
+/// The node gets the hundredth of them, which is [the fabric's](dunix_guest_abi::network::FABRIC_ADDRESS).
 const ADDRESSES: &str = "198.18.0.0/24";
 /// One of them, which asks the name servers of this machine.
 pub const NAME_SERVER: &str = "198.18.0.3";
@@ -76,12 +77,24 @@ fn start_program(network: &OwnedFd) -> io::Result<Child> {
         .args(["--mtu", MTU, "--cidr", ADDRESSES, "--netns-type", "path"])
         .arg(format!("--ready-fd={}", ready.as_raw_fd()))
         .arg(format!("/proc/self/fd/{}", network.as_raw_fd()))
-        .arg(INTERFACE)
+        .arg(OUTSIDE_INTERFACE)
         .spawn()?;
     drop(ready);
     if told.read(&mut [0])? == 0 {
         let status = program.wait()?;
         return Err(io::Error::other(format!("{PROGRAM} does not start ({status})")));
     }
+    offer_multicast(network)?;
     Ok(program)
+}
+
+/// The program has cleared that flag of its interface, and of `lo`.
+fn offer_multicast(network: &OwnedFd) -> io::Result<()> {
+    let inside = || {
+        move_into_link_name_space(network.as_fd(), Some(LinkNameSpaceType::Network))?;
+        let route = RouteSocket::open()?;
+        Ok(route.offer_multicast(route.index(OUTSIDE_INTERFACE)?)?)
+    };
+    let done = std::thread::scope(|scope| scope.spawn(inside).join());
+    done.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }

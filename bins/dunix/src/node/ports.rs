@@ -3,6 +3,7 @@
 //! A caller's socket is closed here before the caller goes on: what it closes then is closed.
 
 use dunix_guest_abi::doorbell::{IS_BOUND, OP_BIND, OP_BOUND, OP_CONNECT, OP_SEND};
+use dunix_guest_abi::network::Destination;
 use dunix_ids::NodeId;
 use dunix_linux::{Errno, Result, plain_calls, socket_options};
 use dunix_names::{Kind, Names, NamesError, is_own};
@@ -56,8 +57,7 @@ pub(super) fn handle(
         OP_SEND => {
             let names = names.clone();
             runtime.spawn(cause::carry(async move {
-                let port = u16::try_from(call.arg(1)).unwrap_or(0);
-                sendable(&names, SocketAddr::from((Ipv4Addr::LOCALHOST, port))).await;
+                sendable(&names, Destination::from_word(call.arg(1)).address()).await;
                 call.answer(0);
             }));
         }

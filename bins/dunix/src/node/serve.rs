@@ -237,7 +237,7 @@ async fn serve_node(start: Start) -> Result<End> {
     let recalled = processes.clone();
     locks.set_recall(move || recalled.recall_locks());
     let settled = processes.clone();
-    names.set_settled(move |port, is_settled| settled.settle_port(port, is_settled));
+    names.set_settled(move |to, is_settled| settled.settle(to, is_settled));
     if let Some(tree) = &tree {
         let openers = processes.clone();
         tree.set_fifo_gate(move |ino, thread| openers.lets_open(ino, thread));

@@ -39,6 +39,34 @@ for port in sys.argv[2:]:
     print([client.recv(70000) == word.upper() for client, word in zip(clients, said)])
 ";
 
+/// Answers what is sent to a group at an interface, or to all, with where it was sent to.
+const MEMBER: &str = "
+import sys
+from socket import *
+member = socket(type=SOCK_DGRAM)
+member.setsockopt(IPPROTO_IP, IP_ADD_MEMBERSHIP, inet_aton('239.1.2.3') + inet_aton(sys.argv[1]))
+member.setsockopt(IPPROTO_IP, 8, 1), member.bind(('', int(sys.argv[2])))
+print('up', flush=True)
+while True:
+    _, [(_, _, info)], _, client = member.recvmsg(9, 99)
+    member.sendto(inet_ntoa(info[8:]).encode(), client)
+";
+
+/// Sends to both, to the group by the interface with an index unless that is 0, and prints the answers. Then whether an interface with
+/// an address of IPv4 offers multicast.
+const SEEKER: &str = "
+import fcntl, struct, sys
+from socket import *
+seeker = socket(type=SOCK_DGRAM)
+seeker.settimeout(10), seeker.setsockopt(SOL_SOCKET, SO_BROADCAST, 1)
+seeker.setsockopt(IPPROTO_IP, IP_MULTICAST_IF, struct.pack('8xi', int(sys.argv[1])))
+for host in '239.1.2.3', '255.255.255.255':
+    for _ in range(20): seeker.sendto(b'', (host, int(sys.argv[2])))
+    print(*{seeker.recv(99).decode() for _ in range(20)})
+flags = lambda name: struct.unpack('16xH22x', fcntl.ioctl(seeker, 0x8913, struct.pack('40s', name.encode())))[0]
+print(any(flags(name) & 0x1000 for _, name in if_nameindex() if name in ('lo', 'tap0')))
+";
+
 /// What a server at an address says, or why there is none.
 const CLIENT: &str = "
 import socket, sys
@@ -118,6 +146,39 @@ fn the_address_of_the_fabric_reaches_all_nodes() {
         let second = serve(client, &[SERVER, address, port]).output().expect("nsenter runs");
         assert!(String::from_utf8_lossy(&second.stderr).contains("already in use"), "{second:?}");
     }
+    two.end();
+    one.end();
+}
+
+/// At n1 and n3 they go by the way out unless `lo` is chosen; n2 has `lo` alone.
+#[test]
+fn multicast_and_broadcast_cross_between_nodes_with_a_way_out_and_without() {
+    let routes = Routes::new(3);
+    let keys = Keys::new("many", 3);
+    let mut one = Machine::start(&routes.spaces()[0], &["node", &keys.file(1), "--outside"]);
+    one.wait_until_says(UP);
+    let join = |node: u8, more: &[&str]| {
+        let file = keys.file(node.into());
+        let words = [&["node", &file, "--peer", "10.0.0.2"][..], more].concat();
+        let mut machine = Machine::start(&routes.spaces()[usize::from(node - 1)], &words);
+        machine.wait_until_says(UP);
+        machine
+    };
+    let (two, three) = (join(2, &[]), join(3, &["--outside"]));
+    let run = |node, program| ["run", "--node", node, "--", "/usr/bin/python3", "-c", program];
+    let (default, loopback) = (["0.0.0.0", "0"], ["127.0.0.1", "1"]);
+    for (member, seeker, [address, index], port) in [
+        ("n1", "n2", default, "8001"),
+        ("n2", "n1", default, "8002"),
+        ("n1", "n3", default, "8003"),
+        ("n1", "n3", loopback, "8004"),
+    ] {
+        let serving = [&run(member, MEMBER)[..], &[address, port]].concat();
+        let _member = Working::start(one.command(&serving));
+        let said = one.dunix(&[&run(seeker, SEEKER)[..], &[index, port]].concat());
+        assert_eq!(said, "239.1.2.3\n255.255.255.255\nTrue\n", "port {port}");
+    }
+    three.end();
     two.end();
     one.end();
 }

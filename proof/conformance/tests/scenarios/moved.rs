@@ -253,6 +253,12 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("who_shares_a_port_keeps_his_options", |lab| retained(lab, "options")),
     Scenario::new("handles_on_removed_files_come_back", |lab| retained(lab, "handles")),
     Scenario::new("who_comes_to_his_socket_sends_on", |lab| retained(lab, "messages")),
+    Scenario::new("multicast_reaches_members_at_all_nodes", |lab| networks(lab, "members")),
+    Scenario::new("multicast_misses_who_has_left", |lab| networks(lab, "leavers")),
+    Scenario::new("multicast_is_filtered_by_source", |lab| networks(lab, "sources")),
+    Scenario::new("multicast_and_broadcast_keep_their_details", |lab| networks(lab, "details")),
+    Scenario::new("multicast_goes_to_many_groups", |lab| networks(lab, "groups")),
+    Scenario::new("users_get_echoes", |lab| networks(lab, "echoes")),
     Scenario::new("given_up_locks_close_no_circle", |lab| carried(lab, "circles")),
     Scenario::new("spread_memory_grows", |lab| carried_here(lab, "grows")),
     Scenario::new("names_lead_to_what_is_mapped", |lab| carried_here(lab, "named")),
@@ -547,6 +553,10 @@ fn jammed(lab: &Lab, case: &str) -> Verdict {
 
 fn retained(lab: &Lab, case: &str) -> Verdict {
     same_here(lab, include_str!("retained.py"), case)
+}
+
+fn networks(lab: &Lab, case: &str) -> Verdict {
+    same_here(lab, include_str!("networks.py"), case)
 }
 
 fn idioms(lab: &Lab, case: &str) -> Verdict {

@@ -116,7 +116,7 @@ impl Node {
         if port != 0 {
             return Err(Errno::INVAL);
         }
-        // Groups of multicast may be lost; keys and filters keep packets out.
+        // Groups of IPv6 may be lost; keys and filters keep packets out.
         let may_lose = described.is_datagram && !socket_options::has_filter(socket.as_fd());
         let fits = may_lose || socket_options::has_only_settings(socket.as_fd());
         fits.then_some(described).ok_or(Errno::ADDRINUSE)

@@ -13,7 +13,7 @@ use crate::remote::home::waiting::until_cancelled;
 use crate::remote::naming::unix::try_address;
 use crate::remote::relays::home_sockets::ToCarry;
 use crate::slots::Numbered;
-use dunix_guest_abi::FABRIC_ADDRESS;
+use dunix_guest_abi::network::FABRIC_ADDRESS;
 use dunix_ids::{NodeId, ObjectId};
 use dunix_linux::sock_diag::SocketDiag;
 use dunix_linux::stand_in::{connect_as_process, listen_as_process, pair_as_process};

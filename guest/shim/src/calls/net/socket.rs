@@ -18,11 +18,12 @@ use crate::host;
 use crate::park;
 use crate::process::{has_connections, has_daemon, set_has_connections};
 use crate::thread::Thread;
-use dunix_guest_abi::FABRIC_ADDRESS;
+use core::net::{Ipv4Addr, Ipv6Addr};
 use dunix_guest_abi::doorbell::{
     BIND_SHARED, OP_BIND, OP_BOUND, OP_CONNECT, OP_HALF_CLOSE, OP_KNOWS_SENDERS, OP_PASS,
     OP_RECEIVED, OP_SEND, OP_SENT, REMOTE_FD_WORDS, is_connections_option, is_option_of_both,
 };
+use dunix_guest_abi::network::{Destination, FABRIC_ADDRESS, is_for_many};
 use dunix_shim_core::fcntl::{F_GETFL, F_SETFD, F_SETFL, O_NONBLOCK};
 use dunix_shim_core::io::PARTS_MAX;
 use dunix_shim_core::signal::SigSet;
@@ -125,36 +126,32 @@ fn bind_to_pid(thread: &Thread, [fd, at, bytes, ..]: [u64; 6]) -> Option<Answer>
     result.is_ok().then_some(Answer::Return(0))
 }
 
-/// The port of an address if it is one of the machine's own: loopback, the fabric's or wildcard.
-fn own_port(at: GuestAddr, bytes: u64) -> Option<u16> {
+/// The port of an address if it is one of the machine's own: loopback, the fabric's, wildcard, or one for many.
+fn own_port(at: GuestAddr, bytes: u64) -> Option<Destination> {
     let mut address = [0u8; 28];
     let bytes = usize::try_from(bytes).unwrap_or(0).min(address.len());
     if bytes < 8 || guest::read_bytes(at, &mut address[..bytes]).is_err() {
         return None;
     }
-    let is_own_short =
-        |host: &[u8]| host[0] == 127 || host == [0; 4] || host == FABRIC_ADDRESS.octets();
-    let is_own = match address[0] {
+    let ip = match address[0] {
         // bind(2) takes either, for old programs.
-        AF_INET | AF_UNSPEC => is_own_short(&address[4..8]),
-        AF_INET6 => {
-            let host = &address[8..24];
-            let is_low = host[..15] == [0; 15] && host[15] <= 1;
-            is_low
-                || host[..12] == [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xff]
-                    && is_own_short(&host[12..])
-        }
-        _ => false,
+        AF_INET | AF_UNSPEC => Ipv4Addr::from(*address[4..].first_chunk::<4>()?),
+        AF_INET6 => match Ipv6Addr::from(*address[8..].first_chunk::<16>()?) {
+            ip if ip.is_loopback() || ip.is_unspecified() => Ipv4Addr::LOCALHOST,
+            ip => ip.to_ipv4_mapped()?,
+        },
+        _ => return None,
     };
-    is_own.then(|| u16::from_be_bytes([address[2], address[3]]))
+    let is_own = ip.is_loopback() || ip.is_unspecified() || ip == FABRIC_ADDRESS || is_for_many(ip);
+    is_own.then(|| Destination::of((ip, u16::from_be_bytes([address[2], address[3]])).into()))
 }
 
 /// Whether the daemon must be asked before a datagram goes to an address, and for which port.
-fn unsettled_port(at: GuestAddr, bytes: u64) -> Option<u16> {
+fn unsettled_port(at: GuestAddr, bytes: u64) -> Option<Destination> {
     if at.0 == 0 {
         return None;
     }
-    own_port(at, bytes).filter(|port| *port != 0 && !doorbell::is_settled(*port))
+    own_port(at, bytes).filter(|to| to.port != 0 && !doorbell::node_facts().is_settled(*to))
 }
 
 /// Whether a sendto(2) names an address for a relayed connection: tcp(7) does not look at it, but the socket that brings the bytes would.
@@ -200,8 +197,8 @@ pub(crate) fn is_only_bytes(number: u64, [_, message, flags, ..]: [u64; 6]) -> b
 /// Before sendto(2), sendmsg(2) or sendmmsg(2): has datagrams get to receivers at other nodes. An answer ends
 /// the call.
 fn prepare_send(thread: &Thread, context: &Context, number: u64, args: [u64; 6]) -> Option<Answer> {
-    find_unsettled(number, args, |port| {
-        ask(thread, context, OP_SEND, [u64::from(port), 0, 0, 0, 0, 0]).err()
+    find_unsettled(number, args, |to| {
+        ask(thread, context, OP_SEND, [to.to_word(), 0, 0, 0, 0, 0]).err()
     })
 }
 
@@ -223,15 +220,19 @@ pub(crate) fn try_settle(thread: &Thread, request: &Request) -> bool {
     if parks != 0 && has_daemon() {
         let mask = uninterruptible::mask(thread, request.mask);
         // Without an answer datagrams are lost, as any may be.
-        let _ = find_unsettled(request.nr, request.args, |port| {
-            ring_until_done(thread, mask, OP_SEND, [u64::from(port), 0, 0, 0]).err()
+        let _ = find_unsettled(request.nr, request.args, |to| {
+            ring_until_done(thread, mask, OP_SEND, [to.to_word(), 0, 0, 0]).err()
         });
     }
     park::count() == parks
 }
 
 /// The first thing that `visit` finds of the ports that a call sends to and of which this node has not asked.
-fn find_unsettled<T>(number: u64, args: [u64; 6], visit: impl Fn(u16) -> Option<T>) -> Option<T> {
+fn find_unsettled<T>(
+    number: u64,
+    args: [u64; 6],
+    visit: impl Fn(Destination) -> Option<T>,
+) -> Option<T> {
     let at_address = |address: u64, bytes: u64| visit(unsettled_port(GuestAddr(address), bytes)?);
     let of_message = |at: GuestAddr| {
         let [address, bytes] = guest::read::<[u64; 2]>(at).ok()?;
@@ -299,7 +300,7 @@ fn bind_at_home(thread: &Thread, context: &Context, args: [u64; 6]) -> Answer {
 }
 
 fn connect(thread: &Thread, context: &Context, args: [u64; 6]) -> Option<Answer> {
-    own_port(GuestAddr(args[1]), args[2]).filter(|port| *port != 0)?;
+    own_port(GuestAddr(args[1]), args[2]).filter(|to| to.port != 0)?;
     let parks = park::count();
     if let Err(answer) = ask(thread, context, OP_CONNECT, args) {
         return Some(answer);
