@@ -2,7 +2,7 @@
 //!
 //! Refuses: trust; see `abi/wire/src/beacon.rs`.
 
-use crate::{MeshError, Network};
+use crate::{MeshError, Network, Sockets};
 use dunix_ids::NodeId;
 use dunix_linux::socket_options::avoid_pacing;
 use dunix_membership::Endpoint;
@@ -34,7 +34,7 @@ pub(crate) struct Place {
 /// Opens the sockets for beacons and connections.
 pub(crate) fn open(network: &Network) -> Result<Place, MeshError> {
     match network {
-        Network::Link(interface) => open_on(interface),
+        Network::Link { interface, sockets } => open_on(interface, sockets.as_deref()),
         Network::Machine { sockets, .. } => {
             let host =
                 |error: io::Error| MeshError::Host(format!("the machine's sockets: {error}"));
@@ -46,23 +46,26 @@ pub(crate) fn open(network: &Network) -> Result<Place, MeshError> {
     }
 }
 
-fn open_on(interface: &str) -> Result<Place, MeshError> {
+fn open_on(interface: &str, lent: Option<&dyn Sockets>) -> Result<Place, MeshError> {
     let host = |error: io::Error| MeshError::Host(format!("interface {interface}: {error}"));
-    let beacons = beacon_socket(interface).map_err(host)?;
+    let beacons = beacon_socket(interface, lent).map_err(host)?;
     let scope = rustix::net::netdevice::name_to_index(&beacons, interface);
     let scope = scope.map_err(|error| host(error.into()))?;
     beacons.join_multicast_v6(&BEACON_GROUP, scope).map_err(host)?;
     beacons.set_multicast_if_v6(scope).map_err(host)?;
     let beacons = UdpSocket::from_std(beacons.into()).map_err(host)?;
-    let listener = listening_socket(interface).map_err(host)?;
+    let listener = listening_socket(interface, lent).map_err(host)?;
     let listener = TcpListener::from_std(listener.into()).map_err(host)?;
     avoid_pacing(listener.as_fd());
     let port = listener.local_addr().map_err(host)?.port();
     Ok(Place { beacons: Some(Arc::new(beacons)), listener, scope, port })
 }
 
-fn beacon_socket(interface: &str) -> io::Result<Socket> {
-    let socket = Socket::new(Domain::IPV6, Type::DGRAM, Some(Protocol::UDP))?;
+fn beacon_socket(interface: &str, lent: Option<&dyn Sockets>) -> io::Result<Socket> {
+    let socket = match lent {
+        Some(sockets) => sockets.datagrams()?.into(),
+        None => Socket::new(Domain::IPV6, Type::DGRAM, Some(Protocol::UDP))?,
+    };
     socket.set_only_v6(true)?;
     // Several nodes may share a machine.
     socket.set_reuse_address(true)?;
@@ -74,8 +77,11 @@ fn beacon_socket(interface: &str) -> io::Result<Socket> {
     Ok(socket)
 }
 
-fn listening_socket(interface: &str) -> io::Result<Socket> {
-    let socket = Socket::new(Domain::IPV6, Type::STREAM, Some(Protocol::TCP))?;
+fn listening_socket(interface: &str, lent: Option<&dyn Sockets>) -> io::Result<Socket> {
+    let socket = match lent {
+        Some(sockets) => sockets.stream()?.into(),
+        None => Socket::new(Domain::IPV6, Type::STREAM, Some(Protocol::TCP))?,
+    };
     socket.set_only_v6(true)?;
     socket.set_nonblocking(true)?;
     socket.bind_device(Some(interface.as_bytes()))?;

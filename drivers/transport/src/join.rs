@@ -150,7 +150,7 @@ impl Search {
         others.retain(|other| !admissions.is_given_up(other.node));
         let node = admissions.return_founder(node)?;
         let question = JoinQuestion::Meet { node, founding, port };
-        let is_on_link = matches!(self.config.network, Network::Link(_));
+        let is_on_link = matches!(self.config.network, Network::Link { .. });
         let within = if is_on_link { OTHERS_ON_LINK_WITHIN } else { OTHERS_WITHIN };
         let give_up = Instant::now() + within;
         loop {

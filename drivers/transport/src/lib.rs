@@ -102,13 +102,13 @@ pub struct MeshConfig {
 /// How a node reaches the others.
 #[derive(Clone, Debug)]
 pub enum Network {
-    /// By this interface of its own, which is on one link with them: beacons tell where they are.
-    Link(String),
+    /// By an interface that is on one link with them: beacons tell where they are. It is in the network of the sockets, or else in the node's own.
+    Link { interface: String, sockets: Option<Arc<dyn Sockets>> },
     /// By sockets of its machine. It asks at `peers` where the others are; the founder needs none.
     Machine { sockets: Arc<dyn Sockets>, peers: Vec<SocketAddr> },
 }
 
-/// Gives sockets of the machine that a node is on, whose own network reaches nobody.
+/// Gives sockets of the machine that a node is on, or of its link; its own network reaches no other node.
 pub trait Sockets: Debug + Send + Sync + 'static {
     /// Returns the one that listens for other nodes; it does not block.
     ///
@@ -120,6 +120,11 @@ pub trait Sockets: Debug + Send + Sync + 'static {
     /// # Errors
     /// The machine's.
     fn stream(&self) -> io::Result<TcpStream>;
+    /// Returns one of IPv6 for beacons, which is not bound yet.
+    ///
+    /// # Errors
+    /// The machine's; it has none unless they are of a link.
+    fn datagrams(&self) -> io::Result<std::net::UdpSocket>;
 }
 
 /// A peer that answers.

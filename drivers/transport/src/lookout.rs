@@ -49,7 +49,7 @@ impl Lookout {
     ) -> Lookout {
         let peers = match &config.network {
             Network::Machine { peers, .. } => peers.iter().map(endpoint_at).collect(),
-            Network::Link(_) => Vec::new(),
+            Network::Link { .. } => Vec::new(),
         };
         let (fabric, own, way) = (config.fabric.clone(), config.node, way.clone());
         Lookout { fabric, own, instance, way, beacons, peers, turn: 0 }

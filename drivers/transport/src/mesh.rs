@@ -289,7 +289,7 @@ async fn start_on(own: &Handle, mut config: MeshConfig) -> Result<Arc<Core>, Mes
     };
     let sockets = match &config.network {
         Network::Machine { sockets, .. } => Some(sockets.clone()),
-        Network::Link(_) => None,
+        Network::Link { sockets, .. } => sockets.clone(),
     };
     let (way, instance) = (Way { tls, scope, sockets }, random());
     let (given, its_way, its_beacons) = (config.clone(), way.clone(), beacons.clone());

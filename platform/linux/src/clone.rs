@@ -96,6 +96,18 @@ pub fn unshare(namespaces: Namespaces) -> io::Result<()> {
     if std::fs::read_dir("/proc/self/task").map_err(as_errno)?.count() != 1 {
         return Err(io::Errno::BUSY);
     }
+    unshare_thread(namespaces)
+}
+
+/// Moves the calling thread alone into a new network namespace.
+///
+/// # Errors
+/// What unshare(2) reports.
+pub fn leave_network() -> io::Result<()> {
+    unshare_thread(Namespaces::NET)
+}
+
+fn unshare_thread(namespaces: Namespaces) -> io::Result<()> {
     #[expect(clippy::cast_possible_truncation, reason = "all CLONE_NEW* bits are below 2^31")]
     // SAFETY: no flag of `Namespaces` unshares the descriptor table, so no borrowed descriptor of
     // this program becomes invalid.

@@ -17,10 +17,10 @@
 use crate::config::{GUEST_ID_FIRST, GUEST_IDS, ID_COUNT, Root};
 use crate::devices::Device;
 use crate::error::LabError;
+use crate::link;
 use crate::node_root::{self, HostMounts};
 use crate::packets::Packets;
 use crate::shared::{Share, Sharing};
-use crate::switch::NODE_INTERFACE;
 use dunix_admin_api::{
     DESCRIPTOR_ADMIN, DESCRIPTOR_GUEST_DOORS, DESCRIPTOR_LIFELINE, GUEST_DOORS_VARIABLE,
 };
@@ -59,7 +59,7 @@ pub(crate) struct Plan {
     /// Directories of the machine that the node may share, by volume.
     pub(crate) shares: Vec<(String, Share)>,
     pub(crate) devices: Vec<Device>,
-    /// It gets an interface on the link.
+    /// It gets an interface on the lab's link.
     pub(crate) has_link: bool,
     pub(crate) arguments: Vec<OsString>,
     pub(crate) fault: Option<String>,
@@ -243,22 +243,12 @@ fn has_closed(lifeline: &OwnedFd) -> rustix::io::Result<bool> {
     Ok(polled[0].revents().contains(PollFlags::HUP))
 }
 
-/// Takes the node's link up. The link-local address is usable at once: the link is the lab's
-/// own, nobody else can have the address.
 fn bring_network_up(has_link: bool) -> io::Result<()> {
-    let link = has_link.then_some(NODE_INTERFACE);
-    for scope in ["all", "default"].into_iter().chain(link) {
-        fs::write(format!("/proc/sys/net/ipv6/conf/{scope}/accept_dad"), "0")?;
-    }
     // The guests' root does not own the network namespace, and yet serves on low ports.
     fs::write("/proc/sys/net/ipv4/ip_unprivileged_port_start", "0")?;
     // Nor has he raw sockets: ping(8) takes those of icmp(7) then.
     fs::write("/proc/sys/net/ipv4/ping_group_range", format!("0 {}", ID_COUNT - 1))?;
-    if let Some(interface) = link {
-        let route = RouteSocket::open()?;
-        route.set_up(route.index(interface)?, true)?;
-    }
-    Ok(())
+    if has_link { link::bring_up() } else { Ok(()) }
 }
 
 fn execute(plan: &Plan, descriptors: &[OwnedFd]) -> Result<std::convert::Infallible, LabError> {

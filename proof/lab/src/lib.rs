@@ -18,7 +18,7 @@
 //! - Nothing is shared between nodes, nor between a node and the owner: no descriptor, mount, file
 //!   (a node runs a copy of the program) or namespace. What a node gets from its owner is a
 //!   listening socket, a pipe with its configuration, the lifeline, doors to its own cgroup, its log; a node of a fabric
-//!   that spans machines may be lent sockets of its machine, and directories that the machine's root shares.
+//!   that spans machines is lent sockets of its machine or of its link, and directories that the machine's root shares.
 
 mod cable;
 mod config;
@@ -31,6 +31,7 @@ mod kept;
 mod link;
 mod machine;
 mod members;
+mod networks;
 mod node_root;
 mod outside;
 mod owner;

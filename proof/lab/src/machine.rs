@@ -1,4 +1,4 @@
-//! What a node asks of its machine: sockets, if it has no interface on a link to the others (its own network reaches nobody); the
+//! What a node asks of its machine: sockets (its own network reaches no other node); the
 //! directories that it may share; room for the changes of its views; and to share one no longer.
 //!
 //! ```text
@@ -6,6 +6,7 @@
 //! ```
 //! The thread ends with the node, whose end of the socket closes.
 
+use crate::networks;
 use crate::packets::Packets;
 use crate::shared::Shares;
 use dunix_transport::Sockets;
@@ -13,7 +14,7 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{Ipv6Addr, TcpListener, TcpStream};
+use std::net::{Ipv6Addr, TcpListener, TcpStream, UdpSocket};
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
@@ -28,6 +29,8 @@ enum Wish {
     Listener,
     /// One that is connected to nobody yet.
     Stream,
+    /// One of UDP that is not bound yet.
+    Datagrams,
     /// The directories that were opened for this life of the node, once.
     Shared,
     /// The directory of this volume is not to be shared when the node comes back.
@@ -42,6 +45,34 @@ type Answer = Result<Vec<String>, String>;
 /// Directories by volume, until the node takes them.
 pub(crate) type Opened = Arc<Mutex<BTreeMap<String, OwnedFd>>>;
 
+/// Whose sockets a node is lent.
+pub(crate) enum Lender {
+    /// The machine's; this one listens.
+    Machine(TcpListener),
+    /// Those of a network namespace.
+    Link(OwnedFd),
+}
+
+impl Lender {
+    /// Reaches IPv4, too, by mapped addresses.
+    fn socket(&self, kind: SocketType) -> io::Result<OwnedFd> {
+        let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
+        let make = || Ok(socket_with(AddressFamily::INET6, kind, flags, None)?);
+        match self {
+            Lender::Link(network) => networks::within(network, make),
+            Lender::Machine(_) if kind == SocketType::STREAM => make(),
+            Lender::Machine(_) => Err(io::ErrorKind::Unsupported.into()),
+        }
+    }
+
+    fn listener(&self) -> io::Result<OwnedFd> {
+        match self {
+            Lender::Machine(listener) => listener.as_fd().try_clone_to_owned(),
+            Lender::Link(_) => Err(io::ErrorKind::Unsupported.into()),
+        }
+    }
+}
+
 /// Listens on a port of the machine, by IPv6 and IPv4.
 pub(crate) fn listen(port: u16) -> io::Result<TcpListener> {
     TcpListener::bind((Ipv6Addr::UNSPECIFIED, port))
@@ -50,7 +81,7 @@ pub(crate) fn listen(port: u16) -> io::Result<TcpListener> {
 /// Does what the other end of this socket asks for; the thread ends when that closes.
 pub(crate) fn serve(
     node: OwnedFd,
-    listener: Option<TcpListener>,
+    lender: Lender,
     shares: Shares,
     opened: Opened,
     views: impl Fn(bool) -> io::Result<OwnedFd> + Send + 'static,
@@ -60,11 +91,9 @@ pub(crate) fn serve(
         while let Ok(Some((wish, _))) = node.receive::<Wish>() {
             let nameless = |descriptor| (Vec::new(), vec![descriptor]);
             let lent = match wish {
-                Wish::Listener => match &listener {
-                    Some(listener) => listener.as_fd().try_clone_to_owned().map(nameless),
-                    None => Err(io::ErrorKind::Unsupported.into()),
-                },
-                Wish::Stream => connectable().map(nameless),
+                Wish::Listener => lender.listener().map(nameless),
+                Wish::Stream => lender.socket(SocketType::STREAM).map(nameless),
+                Wish::Datagrams => lender.socket(SocketType::DGRAM).map(nameless),
                 Wish::Shared => {
                     let mut opened = opened.lock().unwrap_or_else(PoisonError::into_inner);
                     Ok(std::mem::take(&mut *opened).into_iter().unzip())
@@ -85,12 +114,6 @@ pub(crate) fn serve(
         }
     };
     std::thread::Builder::new().name("machine".into()).spawn(run)
-}
-
-/// Reaches IPv4, too, by mapped addresses.
-fn connectable() -> io::Result<OwnedFd> {
-    let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
-    Ok(socket_with(AddressFamily::INET6, SocketType::STREAM, flags, None)?)
 }
 
 /// The node's end.
@@ -151,6 +174,10 @@ impl Sockets for Machine {
     fn stream(&self) -> io::Result<TcpStream> {
         Ok(self.borrow(&Wish::Stream)?.into())
     }
+
+    fn datagrams(&self) -> io::Result<UdpSocket> {
+        Ok(self.borrow(&Wish::Datagrams)?.into())
+    }
 }
 
 #[cfg(test)]
@@ -163,7 +190,7 @@ mod tests {
         let listener = listen(0).unwrap();
         let port = listener.local_addr().unwrap().port();
         let (ours, theirs) = dunix_linux::scm::packet_pair().unwrap();
-        serve(ours, Some(listener), Shares::default(), Opened::default(), |_| {
+        serve(ours, Lender::Machine(listener), Shares::default(), Opened::default(), |_| {
             Err(io::ErrorKind::NotFound.into())
         })
         .unwrap();

@@ -6,12 +6,12 @@
 //! ```
 //! Nothing of the machine's own network is changed for it, its loopback is not reached, and nobody outside reaches the node by it.
 
+use crate::networks;
 use crate::packets::Packets;
 use crate::roles::{Role, start};
 use dunix_guest_abi::network::OUTSIDE_INTERFACE;
 use dunix_linux::rtnetlink::RouteSocket;
 use rustix::io::{FdFlags, fcntl_setfd};
-use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use std::io::{self, Read};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::process::{Child, Command};
@@ -90,11 +90,8 @@ fn start_program(network: &OwnedFd) -> io::Result<Child> {
 
 /// The program has cleared that flag of its interface, and of `lo`.
 fn offer_multicast(network: &OwnedFd) -> io::Result<()> {
-    let inside = || {
-        move_into_link_name_space(network.as_fd(), Some(LinkNameSpaceType::Network))?;
+    networks::within(network, || {
         let route = RouteSocket::open()?;
         Ok(route.offer_multicast(route.index(OUTSIDE_INTERFACE)?)?)
-    };
-    let done = std::thread::scope(|scope| scope.spawn(inside).join());
-    done.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
 }

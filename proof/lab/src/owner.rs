@@ -352,7 +352,7 @@ impl Parts {
             root: config.root,
             shares: self.state.manifest.shares.iter().flat_map(Shares::all).collect(),
             devices: granted(&config.devices, node)?,
-            has_link: !matches!(self.link, Link::Sockets(_)),
+            has_link: matches!(self.link, Link::Switch(_)),
             arguments: config.node_arguments.clone(),
             fault: config.fault.clone(),
         };
@@ -420,14 +420,12 @@ impl Parts {
     /// The node's end of a socket on which it asks its machine; nobody answers a lab's.
     fn serve(&mut self, config: &LabConfig, opened: Opened) -> io::Result<OwnedFd> {
         let (ours, theirs) = scm::packet_pair()?;
-        if let (Some(shares), Some(member)) = (&self.state.manifest.shares, &config.member) {
-            let listener = match &self.link {
-                Link::Sockets(listener) => Some(listener.try_clone()?),
-                Link::Switch(_) | Link::Interface(_) => None,
-            };
+        if let (Some(shares), Some(member)) = (&self.state.manifest.shares, &config.member)
+            && let Some(lender) = self.link.lender()?
+        {
             let node = member.node.clone();
             let views = move |makes| kept::views(&node, makes);
-            self.machine = Some(machine::serve(ours, listener, shares.clone(), opened, views)?);
+            self.machine = Some(machine::serve(ours, lender, shares.clone(), opened, views)?);
         }
         Ok(theirs)
     }

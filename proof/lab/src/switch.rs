@@ -7,13 +7,13 @@
 
 use crate::cable::{self, Impairment};
 use crate::error::LabError;
+use crate::networks;
 use crate::packets::Packets;
 use crate::roles::{Role, start};
 use dunix_linux::clone::{Namespaces, unshare};
 use dunix_linux::rtnetlink::RouteSocket;
 use dunix_linux::tap;
 use rustix::io::Errno;
-use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::io;
@@ -131,16 +131,11 @@ fn handle(route: &RouteSocket, request: &Request, descriptors: &[OwnedFd]) -> io
 
 /// Makes the node's end of a cable.
 fn tap_in(namespace: &OwnedFd) -> io::Result<OwnedFd> {
-    let make = || {
-        move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
-        tap::create(NODE_INTERFACE)
-    };
-    match std::thread::scope(|scope| scope.spawn(make).join()) {
-        Ok(Err(Errno::NOENT | Errno::NODEV)) => {
+    match networks::within(namespace, || Ok(tap::create(NODE_INTERFACE)))? {
+        Err(Errno::NOENT | Errno::NODEV) => {
             Err(io::Error::other("latency and loss need /dev/net/tun (CONFIG_TUN, module tun)"))
         }
-        Ok(made) => Ok(made?),
-        Err(panic) => std::panic::resume_unwind(panic),
+        made => Ok(made?),
     }
 }
 

@@ -335,7 +335,10 @@ async fn join_mesh(
     admin: &UnixListener,
 ) -> Result<Mesh> {
     let network = match config.port {
-        None => Network::Link(config.interface.clone()),
+        None => Network::Link {
+            interface: config.interface.clone(),
+            sockets: config.admits.then_some(machine as _),
+        },
         Some(_) => Network::Machine {
             sockets: machine,
             peers: config

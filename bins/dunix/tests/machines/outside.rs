@@ -1,7 +1,7 @@
 //! Programs of a fabric and other machines: who is started with `--outside` reaches them, and they reach what `dunix expose` shows.
 
 use crate::UP;
-use crate::rig::{Keys, Machine, Routes};
+use crate::rig::{Keys, Link, Machine, Routes};
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 
@@ -122,6 +122,20 @@ fn programs_reach_other_machines_as_those_of_theirs_do_even_if_their_way_is_kill
     let again = ["run", "--", "/usr/bin/python3", "-c", CLIENT, "10.0.1.2", "8000"];
     machine.wait_until_prints(&again, |said| said == "10.0.0.2\n");
     machine.end();
+}
+
+/// Only its daemon is on the link of a node: a server that takes anybody has no address there, and no client a route.
+#[test]
+fn programs_are_not_on_the_link_of_their_machine() {
+    const INTERFACES: &str = "import socket; print(*(name for _, name in socket.if_nameindex()))";
+    let (link, keys) = (Link::new(2), Keys::new("apart", 2));
+    let (one, two) = (crate::up(&link, &keys, 1), crate::up(&link, &keys, 2));
+    for node in ["n1", "n2"] {
+        let said = one.dunix(&["run", "--node", node, "--", "/usr/bin/python3", "-c", INTERFACES]);
+        assert!(said.starts_with("lo") && !said.contains("fab0"), "{said}");
+    }
+    two.end();
+    one.end();
 }
 
 /// Programs find it as that of their way out, and tell it each other. Only n1 has such a way.

@@ -287,7 +287,7 @@ pub(crate) fn config(ca: &keys::Ca, node: u32) -> MeshConfig {
         admits: false,
         rested: None,
         name: format!("name{node}"),
-        network: Network::Link("fab0".to_owned()),
+        network: Network::Link { interface: "fab0".to_owned(), sockets: None },
         trusted: Vec::new(),
         ca_pem: ca.cert_pem.clone(),
         cert_pem: keys.cert_pem,
