@@ -255,6 +255,8 @@ pub enum CallContext {
     At(Place),
     /// It is judged by who makes it: fchmod(2), fchown(2), futimens(3), fsetxattr(2) and its kin; those on what proc(5) shows.
     ByRights(FileRights),
+    /// It reads a pipe, and its caller writes to these of the same home by relays: see [`CallExtra::Unread`].
+    Beside(Vec<u64>),
 }
 
 /// Where a caller stands in job control; the home of a terminal goes by it.
@@ -417,6 +419,8 @@ pub enum CallExtra {
     Accepted { object: u64, address: Vec<u8>, ready: u16, image: Option<Box<SocketImage>> },
     /// A terminal that was opened, now an object of the home.
     Opened { object: u64, pts: u32, ready: u16 },
+    /// Those of [`CallContext::Beside`] that nobody reads any more.
+    Unread(Vec<u64>),
 }
 
 /// What is ready at an object.

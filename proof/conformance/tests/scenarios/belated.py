@@ -53,6 +53,16 @@ def unread():
     except subprocess.TimeoutExpired: pass
     print(hear.read() == 4 * DATA, child.wait())
 
-if sys.argv[1] == 'unread': unread()
+def refused():
+    """pipe(7): a write fails once the reader has closed, of which the writer hears by his input."""
+    script = 'trap "" PIPE; for i in 1 2; do read a; echo; done; read a; echo 2>&-'
+    def answer():
+        with subprocess.Popen(['sh', '-c', script], stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as child:
+            for _ in range(2): child.stdin.write(b'\n'), child.stdout.read(1)
+            child.stdout.close(), child.stdin.write(b'\n')
+        return child.returncode
+    print({answer() for _ in range(300)})
+
+if sys.argv[1] in ('unread', 'refused'): globals()[sys.argv[1]]()
 else:
     for make in os.pipe, pair: globals()[sys.argv[1]](make)

@@ -10,6 +10,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("ends_that_the_parent_closes_get_relays", |lab| belated(lab, "closed")),
     Scenario::new("ends_that_the_parent_keeps_lose_nothing", |lab| belated(lab, "kept")),
     Scenario::new("an_end_waits_for_a_late_relay", |lab| belated(lab, "unread")),
+    Scenario::new("a_reader_s_end_comes_before_his_next_word", |lab| belated(lab, "refused")),
     Scenario::new("unread_connections_delay_ends_once", |lab| {
         same_here(lab, include_str!("stalled.py"), "")
     }),

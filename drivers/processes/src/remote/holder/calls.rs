@@ -16,6 +16,7 @@ use crate::call::{Caller, DoorbellCall};
 use crate::node::{Node, State};
 use crate::remote::home::execute::failed;
 use crate::remote::image::fdinfo;
+use crate::remote::relays::unread::Outputs;
 use crate::remote::{Mirror, Passed, RemoteFd};
 use dunix_guest_abi::doorbell::{
     ACCEPTED_RELAYED, BIND_SHARED, CONNECT_NAMED, CONNECTED_ITSELF, LOADED, MEMORY_LIST,
@@ -141,10 +142,13 @@ impl Node {
         let home = fd.object.home;
         // The home cannot give up a call before it has it, and descriptors take their time to be described.
         let first = if sent.is_empty() { home } else { self.id };
-        let begun = self.with(|state, _| {
+        let reads_pipe = fd.what == RemoteKind::Pipe && matches!(call, CallArguments::Read { .. });
+        let (begun, outputs) = self.with(|state, _| {
             let is_due = home != self.id && state.is_relay_due(pid, &asked, fd);
-            (!is_due).then(|| state.begin_call(pid, first))
+            let outputs = if reads_pipe { state.outputs_at(pid, home) } else { Outputs::default() };
+            ((!is_due).then(|| state.begin_call(pid, first)), outputs)
         });
+        let context = context.or_else(|| Some(CallContext::Beside(outputs.pipes()?).into()));
         let ticket = match begun {
             Some(Ok(ticket)) => ticket,
             Some(Err(errno)) => return ring.refuse(errno),
@@ -167,7 +171,8 @@ impl Node {
             outcome_of_task(outcome)
         } else {
             // The calls of one process go out in the order in which it makes them. One on a terminal may wait for its user for ever.
-            Box::pin(self.send_home(home, request, FOREVER))
+            let (node, sent) = (self.clone(), self.send_home(home, request, FOREVER));
+            Box::pin(async move { node.heed_unread(outputs, sent.await).await })
         };
         self.hold(Held { ring, asked, pid, home, ticket }, coming);
     }

@@ -122,7 +122,11 @@ impl Node {
         cancelled: &Arc<Notify>,
     ) -> Result<Done> {
         match request.context.take().map(|context| *context) {
-            None => self.run_call(from, (object, request), cancelled).await,
+            context @ (None | Some(CallContext::Beside(_))) => {
+                let outcome = self.run_call(from, (object, request), cancelled).await?;
+                let Some(CallContext::Beside(pipes)) = context else { return Ok(outcome) };
+                Ok(self.tell_unread(pipes, outcome))
+            }
             Some(CallContext::At(place)) => {
                 self.run_from_place(from, place, (object, request), cancelled.clone()).await
             }

@@ -4,6 +4,7 @@
 //! - [`streams`] - the streams between home and holder
 //! - [`pump`] - bytes between a descriptor and a stream
 //! - [`drain`] - what was written arrives before the writer's end is told
+//! - [`unread`] - a reader's end is known before what he has written afterwards
 //! - [`monitor`] - a small value whose changes can be waited for
 //! - [`promotion`] - a standard input or output gets its relay after the exec
 //! - [`filters`] - a stage of a pipeline gets relays when it moves
@@ -35,3 +36,4 @@ pub(super) mod shortcut;
 pub(super) mod stages;
 pub(super) mod streams;
 pub(super) mod succession;
+pub(super) mod unread;

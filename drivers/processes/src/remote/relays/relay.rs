@@ -242,7 +242,7 @@ impl Relay {
     /// The same, if it has had its turn and nobody else counts on it.
     pub(super) fn fix_alone(self: &Arc<Relay>) -> Option<Fixed> {
         let mut aim = lock(&self.aim);
-        (aim.fixed == 0 && self.standing.get().is_admitted).then(|| {
+        (aim.fixed == 0 && self.is_admitted()).then(|| {
             aim.fixed = 1;
             Fixed(self.clone())
         })
@@ -253,7 +253,7 @@ impl Relay {
     pub(crate) fn bequeath(&self) -> Option<(ObjectId, u8)> {
         let aim = lock(&self.aim);
         let StandsFor::Pipe(object) = aim.stands_for else { return None };
-        let behind = match self.standing.get().is_admitted {
+        let behind = match self.is_admitted() {
             true => 0,
             false => Some(aim.behind).filter(|behind| (1..PIPE_RELAYS_MAX).contains(behind))?,
         };
@@ -263,8 +263,7 @@ impl Relay {
     /// Has it write to another pipe; says whether it does, when the former has all that was sent.
     pub(crate) async fn redirect(&self, way: Redirection) -> bool {
         let (done, told) = oneshot::channel();
-        let is_admitted = self.standing.get().is_admitted;
-        is_admitted && self.order(Order::Redirect(way.into(), done), told).await
+        self.is_admitted() && self.order(Order::Redirect(way.into(), done), told).await
     }
 
     /// For its pump: it leads to another pipe from now on, unless anybody counts on the former.
@@ -342,6 +341,10 @@ impl Relay {
     /// The home has answered its stream.
     pub(super) fn note_admitted(&self) {
         self.standing.change(|it| it.is_admitted = true);
+    }
+
+    pub(super) fn is_admitted(&self) -> bool {
+        self.standing.get().is_admitted
     }
 
     /// Waits until all that they wrote has arrived, and the home knows this relay: if they wrote nothing it may not yet, and would not heed
@@ -547,6 +550,11 @@ impl Relay {
         self.is_done.store(true, Ordering::Release);
         self.note_admitted();
         drop(lock(&self.channels).ended.take());
+    }
+
+    /// Waits for that.
+    pub(super) async fn done(&self) {
+        self.standing.until(|_| self.is_done.load(Ordering::Acquire).then_some(())).await;
     }
 
     /// It has ended for who has halted it.
