@@ -79,7 +79,10 @@ impl Node {
             state.count_mount(session, is_mounted);
             Some(session)
         });
-        let Some(session) = session.filter(|_| is_mounted) else { return call.answer(0) };
+        // Who only says that he has mounted moves nobody.
+        let may_mount = |status: Status| status.capabilities & host::ADMINISTER != 0;
+        let gathers = is_mounted && self.rights_of(host_tid, 0).is_ok_and(may_mount);
+        let Some(session) = session.filter(|_| gathers) else { return call.answer(0) };
         let processes = Processes(self.clone());
         self.runtime.spawn(async move {
             // Who has not come by then does without the mount.
