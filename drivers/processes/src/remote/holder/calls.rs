@@ -142,10 +142,13 @@ impl Node {
         let home = fd.object.home;
         // The home cannot give up a call before it has it, and descriptors take their time to be described.
         let first = if sent.is_empty() { home } else { self.id };
-        let reads_pipe = fd.what == RemoteKind::Pipe && matches!(call, CallArguments::Read { .. });
+        let reads_far_pipe = home != self.id
+            && fd.what == RemoteKind::Pipe
+            && matches!(call, CallArguments::Read { .. });
         let (begun, outputs) = self.with(|state, _| {
             let is_due = home != self.id && state.is_relay_due(pid, &asked, fd);
-            let outputs = if reads_pipe { state.outputs_at(pid, home) } else { Outputs::default() };
+            let outputs =
+                if reads_far_pipe { state.outputs_at(pid, home) } else { Outputs::default() };
             ((!is_due).then(|| state.begin_call(pid, first)), outputs)
         });
         let context = context.or_else(|| Some(CallContext::Beside(outputs.pipes()?).into()));
