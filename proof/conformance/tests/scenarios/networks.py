@@ -54,16 +54,18 @@ def members():
 
 def leavers():
     """Who has left a group gets nothing, also at the node that has sent to it while the port was another's."""
-    receiver = bound(udp('n1', joining(GROUP, ANY)), ANY)
+    # Its own: a node stays a member of those that other cases have sent to at their ports, and who has left would get them still.
+    group = '239.4.5.6'
+    receiver = bound(udp('n1', joining(group, ANY)), ANY)
     port, sender = port_of(receiver), udp('n2')
-    sender.connect((GROUP, port)), sender.send(b'member')
+    sender.connect((group, port)), sender.send(b'member')
     print(heard(sender, port, receiver))
     for to in 'n3', 'n2':
         receiver.close()
-        receiver = bound(udp(to, joining(GROUP, ANY)), ANY, port)
+        receiver = bound(udp(to, joining(group, ANY)), ANY, port)
         sender.send(b'member')
         print(heard(sender, port, receiver))
-        receiver.setsockopt(*joining(GROUP, ANY, how=IP_DROP_MEMBERSHIP)), sender.send(b'nobody')
+        receiver.setsockopt(*joining(group, ANY, how=IP_DROP_MEMBERSHIP)), sender.send(b'nobody')
         print(heard(sender, port, receiver))
 
 def sources():
