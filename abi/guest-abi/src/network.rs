@@ -8,10 +8,22 @@ pub const FABRIC_ADDRESS: Ipv4Addr = Ipv4Addr::new(198, 18, 0, 100);
 pub const OUTSIDE_INTERFACE: &str = "tap0";
 const OUTSIDE_BROADCAST: Ipv4Addr = Ipv4Addr::new(198, 18, 0, 255);
 
-/// Whether an address is one of multicast or broadcast (ip(7)), other than that of the loopback's network.
+/// Whether every node has an address.
 #[must_use]
-pub fn is_for_many(ip: Ipv4Addr) -> bool {
-    ip.is_multicast() || ip.is_broadcast() || ip == OUTSIDE_BROADCAST
+pub fn is_local(ip: IpAddr) -> bool {
+    ip.is_loopback() || ip == FABRIC_ADDRESS
+}
+
+/// Whether an address is one of multicast or broadcast of IPv4 (ip(7)), other than that of the loopback's network.
+#[must_use]
+pub fn is_for_many(ip: IpAddr) -> bool {
+    matches!(ip, IpAddr::V4(ip) if ip.is_multicast() || ip.is_broadcast() || ip == OUTSIDE_BROADCAST)
+}
+
+/// Whether an address is [local](is_local), [for many](is_for_many), or the wildcard: its ports are the fabric's.
+#[must_use]
+pub fn is_own(ip: IpAddr) -> bool {
+    is_local(ip) || is_for_many(ip) || ip.is_unspecified()
 }
 
 /// What a node has to know of a datagram's address before that is sent.

@@ -15,8 +15,8 @@
 
 use crate::sockets::Kind;
 use crate::stand_ins::{Original, Removed, StandIns};
-use crate::{Names, NamesError, groups, is_for_many, is_local, is_own, lock, refusal};
-use dunix_guest_abi::network::Destination;
+use crate::{Names, NamesError, groups, lock, refusal};
+use dunix_guest_abi::network::{Destination, is_for_many, is_local, is_own};
 use dunix_ids::NodeId;
 use dunix_linux::datagrams::{self as host, Details, Ends, Marks};
 use dunix_registry::{Reservation, WatchedPorts};

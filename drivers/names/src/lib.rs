@@ -14,7 +14,7 @@
 //!
 //! Datagrams have ports of their own, and [stand-ins](datagrams) in the place of sockets at other nodes.
 //!
-//! What is said of loopback holds for [the fabric's address](network::FABRIC_ADDRESS), too, and for [multicast and broadcast](groups).
+//! What is said of loopback holds for [the fabric's address](dunix_guest_abi::network::FABRIC_ADDRESS), too, and for [multicast and broadcast](groups).
 //!
 //! Refuses: Unix sockets and other addresses: they are the host's.
 //! Invariant: a node never listens on behalf of others on a port that it holds itself.
@@ -31,7 +31,7 @@ mod stand_ins;
 mod taking;
 
 use bytes::Bytes;
-use dunix_guest_abi::network;
+use dunix_guest_abi::network::{is_local, is_own};
 use dunix_ids::NodeId;
 use dunix_registry::{PortTable, Reservation, WatchedPorts};
 use dunix_transport::{Handler, Mesh, MeshError, MeshStream, PeerEvent, Responder, cause};
@@ -519,22 +519,6 @@ impl Handler for Names {
             self.0.datagrams.handle_node_down(*node);
         }
     }
-}
-
-/// Whether every node has an address.
-fn is_local(ip: IpAddr) -> bool {
-    ip.is_loopback() || ip == network::FABRIC_ADDRESS
-}
-
-/// Whether an address is one of [multicast or broadcast](groups).
-fn is_for_many(ip: IpAddr) -> bool {
-    matches!(ip, IpAddr::V4(ip) if network::is_for_many(ip))
-}
-
-/// Whether an address is one that every node has, one for many, or any (ip(7)).
-#[must_use]
-pub fn is_own(ip: IpAddr) -> bool {
-    is_local(ip) || is_for_many(ip) || ip.is_unspecified()
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

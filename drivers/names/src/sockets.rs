@@ -1,6 +1,6 @@
 //! What the host's sockets of this node say about a port.
 
-use crate::is_local;
+use dunix_guest_abi::network::is_local;
 use dunix_linux::{sock_diag::SocketDiag, socket_options::avoid_pacing, transparent};
 use rustix::net::{AddressFamily, sockopt};
 use std::{

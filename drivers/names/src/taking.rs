@@ -7,7 +7,8 @@
 
 use crate::lead::{Side, side_of};
 use crate::sockets::canonical;
-use crate::{Names, is_local, lock};
+use crate::{Names, lock};
+use dunix_guest_abi::network::is_local;
 use dunix_ids::NodeId;
 use dunix_linux::socket_options::is_of_another_network;
 use dunix_wire::{

@@ -3,10 +3,10 @@
 //! A caller's socket is closed here before the caller goes on: what it closes then is closed.
 
 use dunix_guest_abi::doorbell::{IS_BOUND, OP_BIND, OP_BOUND, OP_CONNECT, OP_SEND};
-use dunix_guest_abi::network::Destination;
+use dunix_guest_abi::network::{Destination, is_own};
 use dunix_ids::NodeId;
 use dunix_linux::{Errno, Result, plain_calls, socket_options};
-use dunix_names::{Kind, Names, NamesError, is_own};
+use dunix_names::{Kind, Names, NamesError};
 use dunix_processes::{DoorbellCall, Lead, PortCall};
 use dunix_transport::{cause, eager};
 use rustix::net::{AddressFamily, SocketType, ipproto, sockopt};

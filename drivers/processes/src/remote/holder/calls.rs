@@ -16,7 +16,6 @@ use crate::call::{Caller, DoorbellCall};
 use crate::node::{Node, State};
 use crate::remote::home::execute::failed;
 use crate::remote::image::fdinfo;
-use crate::remote::relays::unread::Outputs;
 use crate::remote::{Mirror, Passed, RemoteFd};
 use dunix_guest_abi::doorbell::{
     ACCEPTED_RELAYED, BIND_SHARED, CONNECT_NAMED, CONNECTED_ITSELF, LOADED, MEMORY_LIST,
@@ -147,11 +146,11 @@ impl Node {
             && matches!(call, CallArguments::Read { .. });
         let (begun, outputs) = self.with(|state, _| {
             let is_due = home != self.id && state.is_relay_due(pid, &asked, fd);
-            let outputs =
-                if reads_far_pipe { state.outputs_at(pid, home) } else { Outputs::default() };
+            let outputs = if reads_far_pipe { state.outputs_at(pid, home) } else { None };
             ((!is_due).then(|| state.begin_call(pid, first)), outputs)
         });
-        let context = context.or_else(|| Some(CallContext::Beside(outputs.pipes()?).into()));
+        let context =
+            context.or_else(|| Some(CallContext::Beside(outputs.as_ref()?.pipes()).into()));
         let ticket = match begun {
             Some(Ok(ticket)) => ticket,
             Some(Err(errno)) => return ring.refuse(errno),
@@ -174,8 +173,11 @@ impl Node {
             outcome_of_task(outcome)
         } else {
             // The calls of one process go out in the order in which it makes them. One on a terminal may wait for its user for ever.
-            let (node, sent) = (self.clone(), self.send_home(home, request, FOREVER));
-            Box::pin(async move { node.heed_unread(outputs, sent.await).await })
+            let outcome = self.send_home(home, request, FOREVER);
+            match outputs {
+                Some(outputs) => Box::pin(self.clone().heed_unread(outputs, outcome)),
+                None => Box::pin(outcome),
+            }
         };
         self.hold(Held { ring, asked, pid, home, ticket }, coming);
     }

@@ -122,9 +122,9 @@ impl Node {
         cancelled: &Arc<Notify>,
     ) -> Result<Done> {
         match request.context.take().map(|context| *context) {
-            context @ (None | Some(CallContext::Beside(_))) => {
+            None => self.run_call(from, (object, request), cancelled).await,
+            Some(CallContext::Beside(pipes)) => {
                 let outcome = self.run_call(from, (object, request), cancelled).await?;
-                let Some(CallContext::Beside(pipes)) = context else { return Ok(outcome) };
                 Ok(self.tell_unread(pipes, outcome))
             }
             Some(CallContext::At(place)) => {

@@ -129,6 +129,11 @@ pub(crate) fn ready_now(fd: &OwnedFd) -> u16 {
     polled[0].revents().bits() & ALL
 }
 
+/// Whether the write end of a pipe has no reader any more (poll(2), `POLLERR`).
+pub(crate) fn is_broken(pipe: &OwnedFd) -> bool {
+    ready_now(pipe) & PollFlags::ERR.bits() != 0
+}
+
 /// Whether nothing goes through a socket either way any more (poll(2), `POLLHUP`).
 pub(crate) fn has_hung_up(socket: &OwnedFd) -> bool {
     ready_now(socket) & PollFlags::HUP.bits() != 0

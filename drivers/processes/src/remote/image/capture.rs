@@ -17,7 +17,7 @@ use crate::procfs::is_process_folder;
 use crate::remote::exec::renamed::learn_names;
 use crate::remote::home::deferred_close::is_locked;
 use crate::remote::home::objects::{self, Object, Purpose};
-use crate::remote::home::watch::{is_write_shut, ready_now};
+use crate::remote::home::watch::{is_broken, is_write_shut, ready_now};
 use crate::remote::{RemoteFd, RemoteTable};
 use dunix_guest_abi::doorbell::{REMOTE_FD_WORDS, REMOTE_FDS};
 use dunix_guest_abi::{PTS_MAJOR, tree};
@@ -479,8 +479,7 @@ impl Capture {
         known: Option<KnownAs>,
     ) -> Result<DescriptorKind, Unmovable> {
         let (flags, home) = (fcntl_getfl(fd)?.bits(), self.offer.node.id);
-        let is_broken = ready_now(fd) & rustix::event::PollFlags::ERR.bits() != 0;
-        if self.has_both_ends(fd) || flags & OFlags::DIRECT.bits() != 0 || is_broken {
+        if self.has_both_ends(fd) || flags & OFlags::DIRECT.bits() != 0 || is_broken(fd) {
             // What it has written it can read at once; a relay would join packets, and take what nobody reads.
             return self.leave_for_calls(fd, stat, RemoteKind::Pipe);
         }

@@ -13,7 +13,7 @@ use crate::remote::home::waiting::until_cancelled;
 use crate::remote::naming::unix::try_address;
 use crate::remote::relays::home_sockets::ToCarry;
 use crate::slots::Numbered;
-use dunix_guest_abi::network::FABRIC_ADDRESS;
+use dunix_guest_abi::network::is_local;
 use dunix_ids::{NodeId, ObjectId};
 use dunix_linux::sock_diag::SocketDiag;
 use dunix_linux::stand_in::{connect_as_process, listen_as_process, pair_as_process};
@@ -206,8 +206,7 @@ impl Node {
 
 fn tcp_pair(one: [SocketAddr; 2], other: [SocketAddr; 2]) -> Result<[OwnedFd; 2]> {
     let [own, peer] = one.map(canonical);
-    let is_shared = |name: SocketAddr| name.ip().is_loopback() || name.ip() == FABRIC_ADDRESS;
-    if other.map(canonical) != [peer, own] || !is_shared(own) || !is_shared(peer) {
+    if other.map(canonical) != [peer, own] || !is_local(own.ip()) || !is_local(peer.ip()) {
         return Err(Errno::ADDRNOTAVAIL);
     }
     tcp_repair::pair([one, other])

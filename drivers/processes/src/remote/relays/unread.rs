@@ -8,10 +8,9 @@
 
 use super::relay::Relay;
 use crate::node::{Node, State};
-use crate::remote::home::watch::ready_now;
+use crate::remote::home::watch::is_broken;
 use dunix_ids::{NodeId, Pid};
 use dunix_wire::processes::{CallExtra, CallOutcome};
-use rustix::event::PollFlags;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,25 +20,24 @@ const OUTPUTS_MAX: usize = 4;
 const ENDED_WITHIN: Duration = Duration::from_millis(100);
 
 /// Relays that write to pipes of one home, by the numbers that these have there.
-#[derive(Default)]
 pub(crate) struct Outputs(Vec<(u64, Arc<Relay>)>);
 
 impl State {
-    /// Those of a process of which a home knows.
-    pub(crate) fn outputs_at(&self, pid: Pid, home: NodeId) -> Outputs {
-        let Some(local) = self.locals.get(&pid) else { return Outputs::default() };
+    /// Those of a process of which a home knows, if there are any.
+    pub(crate) fn outputs_at(&self, pid: Pid, home: NodeId) -> Option<Outputs> {
         let of_home = |relay: &Arc<Relay>| {
             let pipe = relay.pipe().filter(|pipe| pipe.home == home)?;
             (relay.is_admitted() && !relay.is_done()).then(|| (pipe.serial, relay.clone()))
         };
-        Outputs(local.remote.relays.iter().rev().take(OUTPUTS_MAX).filter_map(of_home).collect())
+        let relays = &self.locals.get(&pid)?.remote.relays;
+        let outputs: Vec<_> = relays.iter().rev().take(OUTPUTS_MAX).filter_map(of_home).collect();
+        (!outputs.is_empty()).then_some(Outputs(outputs))
     }
 }
 
 impl Outputs {
-    /// `None` if there are none.
-    pub(crate) fn pipes(&self) -> Option<Vec<u64>> {
-        (!self.0.is_empty()).then(|| self.0.iter().map(|(pipe, _)| *pipe).collect())
+    pub(crate) fn pipes(&self) -> Vec<u64> {
+        self.0.iter().map(|(pipe, _)| *pipe).collect()
     }
 }
 
@@ -47,8 +45,7 @@ impl Node {
     /// Home: says with the outcome of a read which of these pipes have lost their readers by now.
     pub(crate) fn tell_unread(&self, mut pipes: Vec<u64>, outcome: CallOutcome) -> CallOutcome {
         pipes.truncate(OUTPUTS_MAX);
-        let is_read = |end: Arc<_>| ready_now(&end) & PollFlags::ERR.bits() == 0;
-        pipes.retain(|pipe| !self.homes.heirs.inlet(*pipe).is_some_and(is_read));
+        pipes.retain(|pipe| self.homes.heirs.inlet(*pipe).is_none_or(|end| is_broken(&end)));
         match pipes.is_empty() {
             true => outcome,
             false => CallOutcome { extra: CallExtra::Unread(pipes), ..outcome },
@@ -56,7 +53,12 @@ impl Node {
     }
 
     /// Holder: waits until a write to those would fail.
-    pub(crate) async fn heed_unread(&self, outputs: Outputs, outcome: CallOutcome) -> CallOutcome {
+    pub(crate) async fn heed_unread(
+        self: Arc<Node>,
+        outputs: Outputs,
+        outcome: impl Future<Output = CallOutcome>,
+    ) -> CallOutcome {
+        let outcome = outcome.await;
         let CallExtra::Unread(pipes) = &outcome.extra else { return outcome };
         for (_, relay) in outputs.0.into_iter().filter(|(pipe, _)| pipes.contains(pipe)) {
             // The doorbell's thread has no timers.

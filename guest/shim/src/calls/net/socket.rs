@@ -23,7 +23,7 @@ use dunix_guest_abi::doorbell::{
     BIND_SHARED, OP_BIND, OP_BOUND, OP_CONNECT, OP_HALF_CLOSE, OP_KNOWS_SENDERS, OP_PASS,
     OP_RECEIVED, OP_SEND, OP_SENT, REMOTE_FD_WORDS, is_connections_option, is_option_of_both,
 };
-use dunix_guest_abi::network::{Destination, FABRIC_ADDRESS, is_for_many};
+use dunix_guest_abi::network::{Destination, is_own};
 use dunix_shim_core::fcntl::{F_GETFL, F_SETFD, F_SETFL, O_NONBLOCK};
 use dunix_shim_core::io::PARTS_MAX;
 use dunix_shim_core::signal::SigSet;
@@ -126,7 +126,7 @@ fn bind_to_pid(thread: &Thread, [fd, at, bytes, ..]: [u64; 6]) -> Option<Answer>
     result.is_ok().then_some(Answer::Return(0))
 }
 
-/// The port of an address if it is one of the machine's own: loopback, the fabric's, wildcard, or one for many.
+/// The port of an address if it is one of the machine's [own](is_own).
 fn own_port(at: GuestAddr, bytes: u64) -> Option<Destination> {
     let mut address = [0u8; 28];
     let bytes = usize::try_from(bytes).unwrap_or(0).min(address.len());
@@ -142,8 +142,8 @@ fn own_port(at: GuestAddr, bytes: u64) -> Option<Destination> {
         },
         _ => return None,
     };
-    let is_own = ip.is_loopback() || ip.is_unspecified() || ip == FABRIC_ADDRESS || is_for_many(ip);
-    is_own.then(|| Destination::of((ip, u16::from_be_bytes([address[2], address[3]])).into()))
+    let port = u16::from_be_bytes([address[2], address[3]]);
+    is_own(ip.into()).then(|| Destination::of((ip, port).into()))
 }
 
 /// Whether the daemon must be asked before a datagram goes to an address, and for which port.

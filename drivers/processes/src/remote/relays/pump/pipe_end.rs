@@ -3,12 +3,11 @@
 use super::edges::{Edges, Watched};
 use super::local::{Taken, held};
 use super::writes;
-use crate::remote::home::watch::ready_now;
+use crate::remote::home::watch::is_broken;
 use bytes::Bytes;
 use dunix_linux::{Errno, Result};
 use dunix_transport::room::Room;
 use dunix_wire::frame::STREAM_CHUNK_BYTES_MAX;
-use rustix::event::PollFlags;
 use rustix::event::epoll::EventFlags;
 use rustix::io::retry_on_intr;
 use rustix::pipe::{PIPE_BUF, fcntl_getpipe_size, fcntl_setpipe_size};
@@ -97,9 +96,7 @@ impl PipeEnd {
     pub(super) fn poll_reader_gone(&self, cx: &mut Context<'_>) -> Poll<()> {
         loop {
             ready!(self.poll_ready(cx));
-            if ready_now(self.fd()) & PollFlags::ERR.bits() != 0
-                || self.watched.arm(EventFlags::empty()).is_err()
-            {
+            if is_broken(self.fd()) || self.watched.arm(EventFlags::empty()).is_err() {
                 return Poll::Ready(());
             }
         }
