@@ -45,7 +45,7 @@ use pseudo::{dev_fd, dev_shm, links, rewound};
 use task::{
     by_pid, clone3, exec, exit, fork, ids, kill, landlock, pidfd, ptrace, seccomp, signalfd, wait,
 };
-use time::{cpu_time, overrun, passed, poll, timed, uninterruptible};
+use time::{cpu_time, last_look, overrun, passed, poll, timed, uninterruptible};
 
 /// How a trapped call ends.
 #[derive(Clone, Copy)]
@@ -106,20 +106,24 @@ fn handle_with(thread: &Thread, context: &mut Context, number: u64, args: [u64; 
 
 /// Gives a context behind its call the answer.
 fn conclude(thread: &Thread, context: &mut Context, answer: Answer) {
-    let is_interrupted = || thread.has_waited.get() && !deliver::restarts(thread);
-    match answer {
-        Answer::Return(gadget::NOT_BEGUN) if is_interrupted() => {
-            context.set_result(deliver::INTERRUPTED);
-        }
-        Answer::PassOn => passed::pass_on(thread, context),
-        Answer::Return(gadget::NOT_BEGUN) => context.rewind_call(),
-        Answer::Return(result) | Answer::Number(result) => context.set_result(result),
-        Answer::Interrupted if deliver::restarts(thread) => context.rewind_call(),
-        Answer::Interrupted => context.set_result(deliver::INTERRUPTED),
-        Answer::UnderMask(result, mask) => {
+    let is_interrupted = match answer {
+        Answer::Return(gadget::NOT_BEGUN) => thread.has_waited.get() && !deliver::restarts(thread),
+        Answer::Interrupted => !deliver::restarts(thread),
+        Answer::Return(result) | Answer::UnderMask(result, _) => result == deliver::INTERRUPTED,
+        Answer::Number(_) | Answer::PassOn => false,
+    };
+    let instead = (is_interrupted && has_daemon()).then(|| last_look::instead(thread, context));
+    match (instead.flatten(), answer) {
+        (Some(gadget::NOT_BEGUN), _) => context.rewind_call(),
+        (Some(result), _) => context.set_result(result),
+        (None, Answer::UnderMask(result, mask)) => {
             context.set_result(result);
             context.mask = mask;
         }
+        (None, _) if is_interrupted => context.set_result(deliver::INTERRUPTED),
+        (None, Answer::PassOn) => passed::pass_on(thread, context),
+        (None, Answer::Return(gadget::NOT_BEGUN) | Answer::Interrupted) => context.rewind_call(),
+        (None, Answer::Return(result) | Answer::Number(result)) => context.set_result(result),
     }
     thread.has_waited.set(false);
 }

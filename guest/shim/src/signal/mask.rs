@@ -100,6 +100,19 @@ pub(crate) unsafe fn issue_under(
     Answer::UnderMask(result, mask.for_kernel())
 }
 
+/// Ends a call's own mask as if that had let in nothing: what is noted waits, if the guest blocks it.
+pub(crate) fn shut_out(thread: &Thread) {
+    let Some(own) = thread.saved_mask.take() else { return };
+    veil::set(thread, own);
+    for info in thread.take_noted().into_iter().flatten() {
+        if !own.has(info.signal.unsigned_abs()) {
+            thread.note(info);
+        } else if !veil::hold(thread, &info) {
+            deliver::send_later(thread, &info);
+        }
+    }
+}
+
 /// Ends a call's own mask, unless the return of a handler is to.
 pub(crate) fn restore_saved(thread: &Thread, context: &mut Context) {
     if let Some(original) = thread.saved_mask.take() {

@@ -94,6 +94,8 @@ impl Programs {
             ("ticks", "./ticks ${BRIEF_MS-@1000|3000@}"),
             // Signals that another process queues, while threads come and go: each is handled once.
             ("volleys", "./volleys @4|10@"),
+            // Waits that end just before a signal comes: none is interrupted.
+            ("readied", "./readied @30|100@"),
             // Threads that fork, execute and end at once.
             ("races", "./races 1 @30|200@; echo $?"),
             (CONNECTIONS, "mkdir sockets; cd sockets; ../witness ${BRIEF_MS-2000} --only sockets"),
@@ -335,6 +337,7 @@ fn furnish(folder: &Path) -> Result<(), String> {
         ("juggled", "juggled.c"),
         ("ticks", "ticks.c"),
         ("volleys", "volleys.c"),
+        ("readied", "readied.c"),
         ("races", "races.c"),
         ("flails", "flails.c"),
     ];

@@ -4,6 +4,7 @@
 //! - [`rest`] - what is left of a call that a move has cut
 //! - [`uninterruptible`] - calls that no handler interrupts
 //! - [`timed`] - waits for a span of time, or under a mask
+//! - [`last_look`] - what a wait has waited for goes before a signal
 //! - [`timeouts`] - time-outs of sockets and terminals
 //! - [`poll`] - poll(2), select(2) and kin
 //! - [`cpu_time`] - clocks of CPU time
@@ -12,6 +13,7 @@
 
 pub(crate) mod cpu_time;
 pub(super) mod cpu_timer;
+pub(super) mod last_look;
 pub(crate) mod overrun;
 pub(crate) mod passed;
 pub(crate) mod poll;

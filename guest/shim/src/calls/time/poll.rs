@@ -15,7 +15,7 @@ use crate::restart::{self, Earlier, Timeout};
 use crate::signal::deliver;
 use crate::thread::Thread;
 use dunix_shim_core::fcntl::F_GETFL;
-use dunix_shim_core::signal::SigSet;
+use dunix_shim_core::signal::{DEAF, SigSet};
 use dunix_shim_core::time::Time;
 use dunix_shim_core::{Errno, nr};
 
@@ -139,6 +139,27 @@ unsafe fn wait_on(
     }
 }
 
+/// How many members are ready now, if any; else the sets are as they were asked.
+pub(super) fn look_now(thread: &Thread, number: u64, mut args: [u64; 6]) -> Option<i64> {
+    with_set(number, args, |set| {
+        let mut none = Time::ZERO;
+        let number = if let Set::Poll(..) = set {
+            args[2] = 0;
+            nr::POLL
+        } else {
+            args[4] = &raw mut none as u64;
+            nr::SELECT
+        };
+        // SAFETY: the guest's own call, which does not wait.
+        let found = unsafe { host::call(number, args) }.ok()?.cast_signed();
+        let ready = set.look(thread, DEAF, found).ok().filter(|ready| *ready > 0);
+        if ready.is_none() {
+            let _ = set.ask_again();
+        }
+        ready
+    })
+}
+
 /// Whether a call waits for an object of another node.
 pub(crate) fn has_remote(thread: &Thread, number: u64, args: [u64; 6]) -> bool {
     with_remote_set(thread, number, args, |_| ()).is_some()
@@ -193,7 +214,10 @@ fn with_remote_set<T>(
     args: [u64; 6],
     work: impl FnOnce(&Set<'_>) -> T,
 ) -> Option<T> {
-    let work = |set: &Set<'_>| set.has_remote(thread).then(|| work(set));
+    with_set(number, args, |set| set.has_remote(thread).then(|| work(set)))
+}
+
+fn with_set<T>(number: u64, args: [u64; 6], work: impl FnOnce(&Set<'_>) -> Option<T>) -> Option<T> {
     if matches!(number, nr::POLL | nr::PPOLL) {
         return work(&Set::Poll(args[0], u64::from(host::uint_arg(args[1]))));
     }

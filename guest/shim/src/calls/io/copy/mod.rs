@@ -24,7 +24,7 @@ use place::{Place, value_of};
 const CHUNK: usize = 8192;
 const LARGE_CHUNK: u64 = 128 << 10;
 /// For so much there is room in a pipe that can be written to (pipe(7)).
-const PIPE_BUF: u64 = 4096;
+pub(crate) const PIPE_BUF: u64 = 4096;
 const EAGAIN: i64 = -11;
 const ESPIPE: i64 = -29;
 pub(super) const SPLICE_F_NONBLOCK: u64 = 2;
