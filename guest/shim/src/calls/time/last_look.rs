@@ -5,6 +5,7 @@
 //!
 //! ```text
 //! poll, select, epoll, locks: the same call without waiting; what it finds is the result
+//! recv, send:                 the same if the socket is ready, which says nothing of a datagram's receiver
 //! read, accept, write:        if the descriptor is ready, the call is made anew after the handler
 //! ```
 //! Refuses: what is still on its way in a relay.
@@ -20,14 +21,15 @@ use crate::calls::locks::flock::LOCK_NB;
 use crate::calls::{Answer, dispatch};
 use crate::host;
 use crate::park;
+use crate::signal::deliver::INTERRUPTED;
 use crate::signal::mask;
 use crate::thread::Thread;
 use dunix_guest_abi::signal::SI_KERNEL;
 use dunix_shim_core::fcntl::{F_OFD_SETLK, F_OFD_SETLKW, F_SETLK, F_SETLKW};
-use dunix_shim_core::nr;
 use dunix_shim_core::signal::{DEAF, SIGTTIN, SIGTTOU};
-use dunix_shim_core::socket::MSG_WAITALL;
+use dunix_shim_core::socket::MSG_DONTWAIT;
 use dunix_shim_core::stat::FileType;
+use dunix_shim_core::{Errno, nr};
 
 /// Most descriptors of other nodes whose homes are asked, one after the other.
 const ASKED_MAX: usize = 64;
@@ -45,11 +47,11 @@ pub(crate) fn instead(thread: &Thread, context: &Context) -> Option<i64> {
     let found = match (number, u64::from(host::uint_arg(b))) {
         (nr::FLOCK, _) => {
             args[1] |= LOCK_NB;
-            return lock(thread, context, number, args);
+            return at_once(thread, context, number, args).filter(|&result| result == 0);
         }
         (nr::FCNTL, command @ (F_SETLKW | F_OFD_SETLKW)) => {
             args[1] = if command == F_SETLKW { F_SETLK } else { F_OFD_SETLK };
-            return lock(thread, context, number, args);
+            return at_once(thread, context, number, args).filter(|&result| result == 0);
         }
         (nr::EPOLL_WAIT | nr::EPOLL_PWAIT | nr::EPOLL_PWAIT2, _) => {
             ask_homes(thread, info.code);
@@ -60,19 +62,31 @@ pub(crate) fn instead(thread: &Thread, context: &Context) -> Option<i64> {
             ask_homes(thread, info.code);
             poll::look_now(thread, number, args)?
         }
-        _ => return is_ready(thread, number, args)?.then_some(NOT_BEGUN),
+        _ if !is_ready(thread, number, args)? => return None,
+        _ => {
+            let Some(at) = timeouts::flags_at(number) else { return Some(NOT_BEGUN) };
+            args[at] |= MSG_DONTWAIT;
+            return at_once(thread, context, number, args);
+        }
     };
     (found > 0).then(|| mask::shut_out(thread)).map(|()| found)
 }
 
-/// Makes a call that locks, and does not wait.
-fn lock(thread: &Thread, context: &Context, number: u64, args: [u64; 6]) -> Option<i64> {
+/// The result of a call that is told not to wait; `None` if it would have.
+fn at_once(thread: &Thread, context: &Context, number: u64, args: [u64; 6]) -> Option<i64> {
     loop {
         let parks = park::count();
-        match dispatch(thread, &mut Context { mask: DEAF, ..*context }, number, args) {
-            Answer::Return(0) => return Some(0),
-            Answer::Return(NOT_BEGUN) if park::count() != parks => {}
+        let result = match dispatch(thread, &mut Context { mask: DEAF, ..*context }, number, args) {
+            Answer::Return(result) => result,
+            // SAFETY: the guest's own call, which does not wait.
+            Answer::PassOn => {
+                unsafe { host::call(number, args) }.map_or_else(Errno::as_result, u64::cast_signed)
+            }
             _ => return None,
+        };
+        if result != NOT_BEGUN || park::count() == parks {
+            let is_none = [NOT_BEGUN, INTERRUPTED, Errno::EAGAIN.as_result()].contains(&result);
+            return (!is_none).then_some(result);
         }
     }
 }
@@ -89,7 +103,6 @@ fn ask_homes(thread: &Thread, code: i32) {
 /// Whether a call on one descriptor would end at once; `None` if poll(2) cannot tell.
 fn is_ready(thread: &Thread, number: u64, args: [u64; 6]) -> Option<bool> {
     let events = match number {
-        _ if timeouts::flags_of(number, args) & MSG_WAITALL != 0 => return None,
         nr::READ | nr::READV | nr::RECVFROM | nr::RECVMSG | nr::ACCEPT | nr::ACCEPT4 => POLLIN,
         nr::WRITE | nr::SENDTO if args[2] <= PIPE_BUF => POLLOUT,
         nr::WRITE | nr::SENDTO | nr::WRITEV | nr::SENDMSG => 0,

@@ -44,19 +44,14 @@ pub(crate) fn of(thread: &Thread, request: &Request) -> Limit {
 
 /// Whether neither its own flags nor its descriptor's keep a call from waiting.
 fn may_wait(thread: &Thread, request: &Request) -> bool {
-    let flags = flags_of(request.nr, request.args);
+    let flags = flags_at(request.nr).map_or(0, |at| request.args[at]);
     // SAFETY: asks only.
     let status = unsafe { ask(thread, nr::FCNTL, [request.args[0], F_GETFL, 0, 0, 0, 0]) };
     flags & MSG_DONTWAIT == 0 && status.cast_unsigned() & O_NONBLOCK == 0
 }
 
-/// The `MSG_*` flags of a call.
-pub(super) fn flags_of(number: u64, args: [u64; 6]) -> u64 {
-    flags_at(number).map_or(0, |at| args[at])
-}
-
 /// Which argument of a call has its `MSG_*` flags.
-fn flags_at(number: u64) -> Option<usize> {
+pub(super) fn flags_at(number: u64) -> Option<usize> {
     match number {
         nr::RECVFROM | nr::SENDTO | nr::RECVMMSG | nr::SENDMMSG => Some(3),
         nr::RECVMSG | nr::SENDMSG => Some(2),
