@@ -6,6 +6,7 @@ import shutil
 import stat
 import sys
 import tempfile
+import time
 from pathlib import Path
 
 from nodes import away, move, outcome
@@ -63,6 +64,26 @@ def unread_counter():
         for _ in range(4):
             os.eventfd_write(counter, 1)
             print(len(loop.poll(2)))
+
+
+def busy_neighbours():
+    """epoll(7): a loop of events moves while counters of its node are being closed at another."""
+    counters = [os.eventfd(0) for _ in range(900)]
+    begun, begins = os.pipe()
+    if (child := os.fork()) == 0:
+        move(os.getpid())
+        os.write(begins, b".")
+        for counter in counters:
+            os.close(counter), time.sleep(0.001)
+        os._exit(0)
+    os.read(begun, 1)
+    for counter in counters:
+        os.close(counter)
+    with select.epoll() as loop:
+        loop.register(begins, select.EPOLLOUT)
+        while os.waitpid(child, os.WNOHANG) == (0, 0):
+            move()
+        print(len(loop.poll(2)))
 
 
 globals()[sys.argv[1]]()

@@ -86,6 +86,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("links_lead_to_memory_of_other_nodes", |lab| idioms(lab, "linked_memory")),
     Scenario::new("a_search_passes_memory_of_other_nodes", |lab| idioms(lab, "searched_memory")),
     Scenario::new("an_unread_counter_wakes_its_loop", |lab| idioms(lab, "unread_counter")),
+    Scenario::new("closed_counters_keep_no_loop", |lab| idioms(lab, "busy_neighbours")),
     Scenario::new("who_is_not_accepted_yet_moves", |lab| sockets(lab, "unaccepted")),
     Scenario::new("any_address_is_the_machines_own", |lab| sockets(lab, "anywhere")),
     Scenario::new("tracers_attach_to_who_moves", |lab| overlooked(lab, "attached")),

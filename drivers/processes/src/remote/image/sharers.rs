@@ -242,13 +242,14 @@ impl Holders {
         fd: BorrowedFd<'_>,
         company: &BTreeSet<u32>,
     ) -> Option<bool> {
-        if node.homes.had_description(fd, self.since) {
-            return Some(false);
-        }
         let link_of = |(pid, number): (u32, i32)| {
             host::link(pid, &format!("fd/{number}")).unwrap_or_default()
         };
         let link = link_of(own);
+        // No set is kept for another node, but it has the inode of every counter and timer that is.
+        if link != SET && node.homes.had_description(fd, self.since) {
+            return Some(false);
+        }
         let Some(holders) = self.of_link(&link) else { return Some(false) };
         let mut is_alone = Some(true);
         for &other in holders.iter().filter(|(pid, _)| *pid != own.0 && !company.contains(pid)) {
