@@ -1,7 +1,7 @@
 //! A process that execs onto another node, and calls on what it left at home.
 
-use super::ProcessRecord;
 use super::resident::SocketImage;
+use super::{ConnectWish, ProcessRecord};
 use alloc::{boxed::Box, string::String, vec::Vec};
 use dunix_ids::{NodeId, ObjectId, Pid};
 use serde::{Deserialize, Serialize};
@@ -361,6 +361,8 @@ pub enum CallArguments {
         backlog: i32,
         user: User,
     },
+    /// connect(2) of a datagram socket that has a path, to a name that its home's kernel has refused.
+    Correspond(Box<ConnectWish>),
 }
 
 /// By what a kernel judges what a thread does with files; numbers are the guests'.

@@ -108,6 +108,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("directories_are_found_at_other_parents", |lab| overlooked(lab, "carried")),
     Scenario::new("files_without_names_are_gone_to", |lab| overlooked(lab, "nameless")),
     Scenario::new("no_readiness_is_lost", |lab| sockets(lab, "woken")),
+    Scenario::new("clients_with_paths_connect_from_anywhere", |lab| sockets(lab, "correspondents")),
     Scenario::new("refusals_end_waits_from_afar", |lab| sockets(lab, "refused")),
     Scenario::new("rare_calls_work_from_afar", |lab| sockets(lab, "rare")),
     Scenario::new("calls_find_what_was_mapped", |lab| overlooked(lab, "gathered")),

@@ -65,6 +65,26 @@ def woken():
         print(server.recv(1))
 
 
+def correspondents():
+    """unix(7): a client with a path connects to a server of datagrams, wherever each of the two was bound, and is answered."""
+    def bound(name):
+        made = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+        made.settimeout(10), made.bind(name)
+        return made
+
+    for at, (name, is_left) in enumerate(itertools.product(["server", "\0server/"], [False, True])):
+        server = bound(name := f"{name}{at}")
+        move()
+        client = bound(f"client{at}")
+        if is_left:
+            move()
+        print(outcome(client.connect, name + "none"))
+        client.connect(name), client.send(b"question")
+        print(asked := server.recvfrom(9))
+        server.sendto(b"answer", asked[1])
+        print(client.recv(9), outcome(socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM).sendto, b"x", asked[1]))
+
+
 def refused():
     """udp(7): who waits for a datagram hears that his own was refused."""
     with socket.socket(type=socket.SOCK_DGRAM) as gone:

@@ -389,6 +389,10 @@ impl Node {
                 self.prepare_port(&object, OP_CONNECT, &address).await?;
                 sockets::connect(&object, &address, cancelled).await
             }
+            CallArguments::Correspond(wish) => {
+                let connect = self.correspond(object.duplicate()?, (*wish, request.job), cancelled);
+                Box::pin(connect).await
+            }
             CallArguments::Read { bytes: 0 } if what == RemoteKind::Socket => Ok(value(0)),
             // Of the others only inotify(7) waits for nothing.
             CallArguments::Read { bytes: 0 } if !is_file && !is_inotify(&object) => {

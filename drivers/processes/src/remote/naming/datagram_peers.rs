@@ -5,13 +5,15 @@
 //!         <--stand-in-- a letter of the server's, or what brings its answers if it has connected, too <------------------'
 //! ```
 //! The client's socket stays what it is, so that whoever knows its name finds it. A socket that is connected takes datagrams of its peer
-//! only: so all that the server sends there comes from the stand-in.
+//! only: so all that the server sends there comes from the stand-in. That cannot show an abstract name without having it: it shows a path that begins with `@`.
 
+use crate::host;
 use crate::node::{Node, lock};
 use crate::remote::home::execute::failed;
 use crate::remote::home::waiting::until_cancelled;
 use crate::remote::home::watch::ready_now;
 use crate::remote::relays::pump::watch;
+use dunix_guest_abi::doorbell::CONNECTED_ITSELF;
 use dunix_ids::{NodeId, Pid};
 use dunix_linux::messages::{self, Message};
 use dunix_linux::sock_diag::SocketDiag;
@@ -20,7 +22,7 @@ use dunix_transport::FOREVER;
 use dunix_wire::processes::image::DATAGRAM_BYTES_MAX;
 use dunix_wire::processes::{
     CallArguments, CallExtra, CallOutcome, CallerJob, ConnectWish, ProcessesCall, ProcessesMessage,
-    RemoteCallRequest,
+    RemoteCallRequest, SharedName,
 };
 use rustix::event::PollFlags;
 use rustix::fs::fstat;
@@ -28,10 +30,10 @@ use rustix::io::fcntl_dupfd_cloexec;
 use rustix::net::{
     AddressFamily, SocketAddrUnix, SocketFlags, SocketType, connect, socket_with, sockopt,
 };
-use std::ffi::OsStr;
+use std::ffi::OsString;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
-use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
+use std::os::unix::ffi::OsStringExt;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::io::Interest;
@@ -53,7 +55,7 @@ pub(crate) struct Correspondents(Mutex<Vec<Arc<StandIn>>>);
 #[derive(Debug)]
 struct StandIn {
     socket: OwnedFd,
-    /// The path that it shows, which is the server's.
+    /// The server's, as in [`ConnectWish::own_name`].
     name: Vec<u8>,
 }
 
@@ -80,7 +82,7 @@ impl Correspondents {
         lock(&self.0).retain(|one| !Arc::ptr_eq(one, stand_in));
     }
 
-    /// The stand-in to which the socket behind a handle is connected, and which shows this name: it sends there from now on.
+    /// The stand-in to which the socket behind a handle is connected, and which is for a server of this name: it sends there from now on.
     pub(super) fn facing(&self, name: &[u8], handle: &OwnedFd) -> Result<OwnedFd> {
         let address = SocketAddrUnix::new(path_to(handle))?;
         let all = lock(&self.0).clone();
@@ -92,26 +94,48 @@ impl Correspondents {
 }
 
 impl Node {
-    /// Connects a process's datagram socket, which has a name, as the process wishes.
-    pub(super) async fn correspond(
+    /// Connects a process's datagram socket, which has a path, as the process wishes: where that socket is.
+    pub(super) async fn correspond_at_home(
+        self: &Arc<Node>,
+        (host_pid, number): (u32, i32),
+        wish: ConnectWish,
+        cancelled: &Notify,
+    ) -> Result<CallOutcome> {
+        let pid = wish.pid;
+        let job = self.look(|state| state.job_of(pid)).ok_or(Errno::SRCH)?;
+        let Some(far) = self.look(|state| state.locals.get(&pid)?.remote.get(number)) else {
+            return self.correspond(host::take_fd(host_pid, number)?, (wish, job), cancelled).await;
+        };
+        let mesh = self.mesh.as_ref().ok_or(Errno::CONNREFUSED)?;
+        // Of its own: this node may be the home.
+        let ticket = self.with(|state, _| state.fresh_number());
+        let (object, call) = (far.object.serial, CallArguments::Correspond(wish.into()));
+        let request = RemoteCallRequest { ticket, object, pid, tid: pid, job, call, context: None };
+        let home = far.object.home;
+        let outcome =
+            self.call_until(mesh, (home, ticket), &ProcessesCall::Remote(request), cancelled).await;
+        Ok(self.mirrors.hear(home, outcome))
+    }
+
+    /// The same for a socket of this node.
+    pub(crate) async fn correspond(
         self: &Arc<Node>,
         client: OwnedFd,
-        mut wish: ConnectWish,
+        (mut wish, job): (ConnectWish, CallerJob),
         cancelled: &Notify,
-    ) -> Result<()> {
+    ) -> Result<CallOutcome> {
         // What the stand-in has taken counts as sent: it waits for room, however little the client would.
         wish.is_nonblocking = false;
         wish.settings.retain(|(level, name, _)| (*level, *name) != SEND_TIMEOUT);
         let keeper = self.find_keeper(wish.name.clone(), false).await?;
         let keeper = keeper.filter(|keeper| *keeper != self.id).ok_or(Errno::CONNREFUSED)?;
-        let job = self.look(|state| state.job_of(wish.pid)).ok_or(Errno::SRCH)?;
         let mut way = Way { keeper, wish, job, object: 0 };
         let name = self.open_way(&mut way, cancelled).await?;
         let number = fstat(&client)?.st_ino;
         let make = move || {
             let (kind, flags) = (SocketType::DGRAM, SocketFlags::CLOEXEC);
             let socket = socket_with(AddressFamily::UNIX, kind, flags, None)?;
-            let handle = place::bind_apart(socket.as_fd(), Path::new(OsStr::from_bytes(&name)))?;
+            let handle = place::bind_apart(socket.as_fd(), &shown(&name))?;
             connect(client, &SocketAddrUnix::new(path_to(&handle))?)?;
             Ok(Arc::new(StandIn { socket, name }))
         };
@@ -125,7 +149,7 @@ impl Node {
                     node.correspondents.remove(&stand_in);
                     node.close_way(&way);
                 });
-                Ok(())
+                Ok(CallOutcome { value: CONNECTED_ITSELF, ..CallOutcome::default() })
             }
             Err(errno) => {
                 self.close_way(&way);
@@ -146,7 +170,10 @@ impl Node {
             return Err(errno_of(&connected).unwrap_or(Errno::IO));
         };
         way.object = object;
-        super::unix::path(&address).map(<[u8]>::to_vec).ok_or(Errno::CONNREFUSED)
+        match &way.wish.name {
+            SharedName::Abstract { name, .. } => Ok([&[0], &name[..]].concat()),
+            _ => super::unix::path(&address).map(<[u8]>::to_vec).ok_or(Errno::CONNREFUSED),
+        }
     }
 
     fn close_way(&self, way: &Way) {
@@ -251,6 +278,13 @@ pub(super) fn name_of(socket: &OwnedFd) -> Vec<u8> {
     let peer = peer.and_then(super::unix::try_address);
     let path = peer.as_ref().and_then(|peer| peer.path_bytes());
     path.map(|path| [&super::unix::FAMILY[..], path].concat()).unwrap_or_default()
+}
+
+/// The path that stands for a server's name.
+fn shown(name: &[u8]) -> PathBuf {
+    let is_abstract = name.first() == Some(&0);
+    let plain = |&byte| if is_abstract && matches!(byte, 0 | b'/') { b'@' } else { byte };
+    OsString::from_vec(name.iter().map(plain).collect()).into()
 }
 
 fn path_to(handle: &OwnedFd) -> String {

@@ -23,9 +23,7 @@ use crate::remote::home::objects::{Object, Purpose};
 use crate::remote::home::waiting::until_cancelled;
 use crate::remote::home::watch::ready_now;
 use crate::remote::locality::visit::without_object;
-use dunix_guest_abi::doorbell::{
-    CONNECT_AT_ONCE, CONNECT_WITH_CREDENTIALS, CONNECTED_ITSELF, RemoteCall,
-};
+use dunix_guest_abi::doorbell::{CONNECT_AT_ONCE, CONNECT_WITH_CREDENTIALS, RemoteCall};
 use dunix_ids::{Ino, NodeId, Pid};
 use dunix_linux::socket_options::{is_of_another_network, set_all, settings_of};
 use dunix_linux::stand_in::connect_as_process;
@@ -252,11 +250,7 @@ impl Node {
                 wish.own_name.clear();
             }
             if kind == SocketType::DGRAM && wish.own_name.first().is_some_and(|first| *first != 0) {
-                if is_far {
-                    return Err(Errno::CONNREFUSED);
-                }
-                node.correspond(host::take_fd(host_pid, number)?, wish, &cancelled).await?;
-                let outcome = CallOutcome { value: CONNECTED_ITSELF, ..CallOutcome::default() };
+                let outcome = node.correspond_at_home((host_pid, number), wish, &cancelled).await?;
                 return Ok((node.id, outcome, Vec::new()));
             }
             node.connect_named(wish, is_far, &cancelled).await
@@ -383,7 +377,9 @@ impl Node {
         };
         let socket = match (connected, to) {
             // It is connected itself, and takes datagrams of its peer only.
-            (Err(Errno::PERM), Some(to)) => self.correspondents.facing(&own_name, &to),
+            (Err(Errno::PERM), Some(to)) if taken.is_none() => {
+                self.correspondents.facing(&own_name, &to)
+            }
             (connected, _) => connected,
         }?;
         if let Some(name) = taken {

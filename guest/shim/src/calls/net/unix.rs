@@ -313,12 +313,10 @@ fn elsewhere(thread: &Thread, context: &Context, args: [u64; 6], name: &Name) ->
         return Attempt::Ended(Errno::EISCONN.as_result());
     }
     let named = name_of(thread, nr::GETSOCKNAME, args[0], &mut own).unwrap_or(0);
-    let own = match (named, kind) {
-        (0, _) => 0,
+    let own = match named {
+        0 => 0,
         // connect(2) itself gives one that passes credentials an abstract name (unix(7), autobind).
-        (AUTOBOUND, _) if own[NAME_AT] == 0 && passes != 0 => 0,
-        // A datagram socket that is answered by its path gets a peer here, which only a path can name.
-        (_, SOCK_DGRAM) if name.is_abstract() && own[NAME_AT] != 0 => return refused,
+        AUTOBOUND if own[NAME_AT] == 0 && passes != 0 => 0,
         _ => counted(&mut own, named),
     };
     let at_once = if is_nonblocking(thread, args[0]) { CONNECT_AT_ONCE } else { 0 };
