@@ -78,8 +78,8 @@ fn at_once(thread: &Thread, context: &Context, number: u64, args: [u64; 6]) -> O
         let parks = park::count();
         let result = match dispatch(thread, &mut Context { mask: DEAF, ..*context }, number, args) {
             Answer::Return(result) => result,
-            // SAFETY: the guest's own call, which does not wait.
             Answer::PassOn => {
+                // SAFETY: the guest's own call, which does not wait.
                 unsafe { host::call(number, args) }.map_or_else(Errno::as_result, u64::cast_signed)
             }
             _ => return None,
