@@ -253,21 +253,34 @@ impl Node {
     /// Has a call that waits for nothing run at an object's home, as [`Node::send_home`].
     pub(crate) fn run_at_home(
         &self,
-        (pid, job): (Pid, CallerJob),
+        caller: (Pid, CallerJob),
         object: ObjectId,
         call: CallArguments,
     ) -> impl Future<Output = CallOutcome> + use<> {
+        self.send_home(object.home, self.own_request(caller, object.serial, call), PATIENCE)
+    }
+
+    /// A call that this daemon makes for a process. It has a ticket of its own, since this node may be the home.
+    pub(crate) fn own_request(
+        &self,
+        (pid, job): (Pid, CallerJob),
+        object: u64,
+        call: CallArguments,
+    ) -> RemoteCallRequest {
         let ticket = self.with(|state, _| state.fresh_number());
-        let request = RemoteCallRequest {
-            ticket,
-            object: object.serial,
-            pid,
-            tid: pid,
-            job,
-            call,
-            context: None,
-        };
-        self.send_home(object.home, request, PATIENCE)
+        RemoteCallRequest { ticket, object, pid, tid: pid, job, call, context: None }
+    }
+
+    /// Has a call run at its home, where it is given up if `cancelled` is notified. `EIO` if that does not answer.
+    pub(crate) async fn call_home(
+        &self,
+        home: NodeId,
+        request: RemoteCallRequest,
+        cancelled: &Notify,
+    ) -> CallOutcome {
+        let Some(mesh) = &self.mesh else { return outcome_of(None) };
+        let at = (home, request.ticket);
+        self.call_until(mesh, at, &ProcessesCall::Remote(request), cancelled).await
     }
 
     /// The status flags of the description behind a descriptor of a process here.
@@ -295,9 +308,7 @@ impl Node {
         if let CallArguments::Send { descriptors, .. } = &mut request.call {
             *descriptors = std::mem::take(&mut offer.descriptors);
         }
-        let Some(mesh) = &self.mesh else { return outcome_of(None) };
-        let at = (home, request.ticket);
-        let outcome = self.call_until(mesh, at, &ProcessesCall::Remote(request), cancelled).await;
+        let outcome = self.call_home(home, request, cancelled).await;
         if outcome.extra == CallExtra::Taken {
             offer.was_taken();
         }

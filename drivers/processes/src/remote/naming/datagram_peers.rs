@@ -14,7 +14,7 @@ use crate::remote::home::waiting::until_cancelled;
 use crate::remote::home::watch::ready_now;
 use crate::remote::relays::pump::watch;
 use dunix_guest_abi::doorbell::CONNECTED_ITSELF;
-use dunix_ids::{NodeId, Pid};
+use dunix_ids::{NodeId, ObjectId};
 use dunix_linux::messages::{self, Message};
 use dunix_linux::sock_diag::SocketDiag;
 use dunix_linux::{Errno, Result, place};
@@ -22,7 +22,7 @@ use dunix_transport::FOREVER;
 use dunix_wire::processes::image::DATAGRAM_BYTES_MAX;
 use dunix_wire::processes::{
     CallArguments, CallExtra, CallOutcome, CallerJob, ConnectWish, ProcessesCall, ProcessesMessage,
-    RemoteCallRequest, SharedName,
+    SharedName,
 };
 use rustix::event::PollFlags;
 use rustix::fs::fstat;
@@ -106,14 +106,9 @@ impl Node {
         let Some(far) = self.look(|state| state.locals.get(&pid)?.remote.get(number)) else {
             return self.correspond(host::take_fd(host_pid, number)?, (wish, job), cancelled).await;
         };
-        let mesh = self.mesh.as_ref().ok_or(Errno::CONNREFUSED)?;
-        // Of its own: this node may be the home.
-        let ticket = self.with(|state, _| state.fresh_number());
-        let (object, call) = (far.object.serial, CallArguments::Correspond(wish.into()));
-        let request = RemoteCallRequest { ticket, object, pid, tid: pid, job, call, context: None };
-        let home = far.object.home;
-        let outcome =
-            self.call_until(mesh, (home, ticket), &ProcessesCall::Remote(request), cancelled).await;
+        let ObjectId { home, serial } = far.object;
+        let request = self.own_request((pid, job), serial, CallArguments::Correspond(wish.into()));
+        let outcome = self.call_home(home, request, cancelled).await;
         Ok(self.mirrors.hear(home, outcome))
     }
 
@@ -254,9 +249,7 @@ impl Node {
     }
 
     async fn send_on(&self, way: &Way, call: CallArguments) -> CallOutcome {
-        let ticket = self.with(|state, _| state.fresh_number());
-        let (object, pid, job): (u64, Pid, CallerJob) = (way.object, way.wish.pid, way.job);
-        let request = RemoteCallRequest { ticket, object, pid, tid: pid, job, call, context: None };
+        let request = self.own_request((way.wish.pid, way.job), way.object, call);
         match &self.mesh {
             Some(_) => self.send_home(way.keeper, request, FOREVER).await,
             None => failed(Errno::CONNREFUSED),

@@ -16,7 +16,6 @@ use dunix_linux::guest_memory::GuestMemory;
 use dunix_linux::{Errno, Result};
 use dunix_wire::processes::{
     CallArguments, CallExtra, CallOutcome, CallerJob, ConnectWish, ProcessesCall, ProcessesMessage,
-    RemoteCallRequest,
 };
 use rustix::net::SocketType;
 use std::sync::Arc;
@@ -105,13 +104,12 @@ impl Node {
             self.note_name(own.clone(), None);
             let _ = self.find_keeper(own, true).await;
         }
-        let at = (keeper, ticket);
-        let connected =
-            self.call_until(mesh, at, &ProcessesCall::ConnectNamed(wish), cancelled).await;
+        let connect = ProcessesCall::ConnectNamed(wish);
+        let connected = self.call_until(mesh, (keeper, ticket), &connect, cancelled).await;
         let CallExtra::Accepted { object, .. } = connected.extra else { return Ok(connected) };
-        let request = RemoteCallRequest { ticket, object, pid, tid: pid, job, call, context: None };
+        let request = self.own_request((pid, job), object, call);
         let outcome = match sent.is_empty() {
-            true => self.call_until(mesh, at, &ProcessesCall::Remote(request), cancelled).await,
+            true => self.call_home(keeper, request, cancelled).await,
             false => self.send_descriptors(keeper, request, (host_pid, sent), cancelled).await,
         };
         self.tell(keeper, &ProcessesMessage::RemoteClosed { object, pid, times: 1 });
