@@ -1,11 +1,11 @@
 """A user's process does the shim's part itself, and lies."""
 import ctypes, mmap, os, signal, struct, subprocess, sys, threading
-from nodes import IS_FABRIC, SHIM, attempt, become, move, next_node, ring
+from nodes import IS_FABRIC, SHIM, attempt, become, move, next_node, node, ring, stays
 
 LIBC = ctypes.CDLL(None, use_errno=True)
 # `abi/guest-abi/src/layout.rs`
 SCRIPT, SLOTS, FIRST_THREAD = SHIM + 0x5000_0000, SHIM + 0xa_0000, SHIM + 0x1e_0000 + 95 * 1024
-DOORBELL, OP_EXEC, OP_EXEC_FAILED, OP_PARKED, OP_SCRIPT_DONE = 0x4d55, 7, 8, 29, 30
+DOORBELL, OP_EXEC, OP_EXEC_FAILED, OP_PARKED, OP_SCRIPT_DONE, OP_MOUNTED = 0x4d55, 7, 8, 29, 30, 57
 READ, MASK, SLEEP, GETPID, KILL, UNSHARE = 0, 14, 35, 39, 62, 272
 # Calls the address in each row of seven words with the rest, until there is none; then `syscall; ret` outside the shim.
 RUN_ROWS = bytes.fromhex('534889fb488b0be320488b4308488b7b10488b7318488b53204c8b53284c8b4330ffd14883c338ebdb5bc3 0f05c3')
@@ -78,6 +78,19 @@ def mappings():
     move(os.getpid()), become(), ring(OP_EXEC, struct.pack('iIQ4000x', os.open('/bin/sh', os.O_RDONLY), 1, cell(b'x')))
     threading.Thread(target=LIBC.mmap, args=(long(1 << 40), 4096, 3, SHARED_FIXED, memory, long(0))).start()
     os.read(0, 1), os.execv('/bin/sh', ['sh', '-pc', LOOKS])
+
+def mounts():
+    """His word that he has mounted neither fetches root's parent nor holds the session; nor does his word let it leave root's mount."""
+    def user_says(is_mounted, first=lambda: None):
+        hears, tells = os.pipe()
+        if (user := os.fork()) == 0: first(), become(), ring(OP_MOUNTED, is_mounted), os.write(tells, b'.'), signal.pause()
+        return os.close(tells) or os.read(hears, 1) and user
+    liars = [user_says(1, lambda: move(os.getpid()))]
+    assert not IS_FABRIC or node(os.getpid()) != node(liars[0])
+    move(liars[0]), os.mkdir('m'), print(LIBC.mount(b'mine', b'm', b'tmpfs', ctypes.c_long(0), None))
+    liars.append(user_says(0))
+    stays(b'mounts'), print(LIBC.umount(b'm')), move()
+    for liar in liars: os.kill(liar, signal.SIGKILL), os.wait()
 
 signal.alarm(60), os.chmod('.', 0o777)
 globals()[sys.argv[1]]()

@@ -73,16 +73,16 @@ impl Node {
             Err(errno) => return call.refuse(errno),
         };
         let is_mounted = call.arg(1) == MOUNTED;
-        let is_apart = self.check_namespaces_alone(host_tid).is_err();
+        // Anybody can say so, and his session may have others' processes.
+        let may_mount = |status: Status| status.capabilities & host::ADMINISTER != 0;
+        let counts = self.check_namespaces_alone(host_tid).is_ok()
+            && self.rights_of(host_tid, 0).is_ok_and(may_mount);
         let session = self.with(|state, _| {
-            let session = state.table.session(pid).filter(|_| !is_apart)?;
+            let session = state.table.session(pid).filter(|_| counts)?;
             state.count_mount(session, is_mounted);
             Some(session)
         });
-        // Who only says that he has mounted moves nobody.
-        let may_mount = |status: Status| status.capabilities & host::ADMINISTER != 0;
-        let gathers = is_mounted && self.rights_of(host_tid, 0).is_ok_and(may_mount);
-        let Some(session) = session.filter(|_| gathers) else { return call.answer(0) };
+        let Some(session) = session.filter(|_| is_mounted) else { return call.answer(0) };
         let processes = Processes(self.clone());
         self.runtime.spawn(async move {
             // Who has not come by then does without the mount.
