@@ -1,8 +1,9 @@
-"""Servers of n2 that are found by a path, an abstract name or a port of UDP, with clients on n1 and n3. For each line of input all are asked some more."""
+"""Servers of n2 that are found by a path, an abstract name or a port of UDP, also by multicast, with clients on n1 and n3. For each line of input all are asked some more."""
 import os, select, socket, struct, subprocess, sys, tempfile, threading, traceback
 
 DUNIX, SO_PEERGROUPS = sys.argv[1], 59
 USER, GROUP, OTHER = 1000, 1001, 1002
+MANY, IP_MULTICAST_ALL = "239.1.2.3", 49
 os.chdir(tempfile.mkdtemp(dir="/var/tmp"))
 os.chmod(".", 0o755)
 NAMES = {"by path": socket.SOCK_STREAM, b"\0" + os.getcwdb(): socket.SOCK_SEQPACKET}
@@ -50,8 +51,14 @@ def serve():
         threading.Thread(target=accept, args=[listener]).start()
     receiver = socket.socket(type=socket.SOCK_DGRAM)
     receiver.bind(("127.0.0.1", 0))
-    threading.Thread(target=echo, args=[receiver]).start()
-    os.write(1, b"%d" % receiver.getsockname()[1])
+    member = socket.socket(type=socket.SOCK_DGRAM)
+    member.bind((MANY, 0))
+    member.setsockopt(socket.IPPROTO_IP, socket.IP_ADD_MEMBERSHIP, socket.inet_aton(MANY) + bytes(4))
+    # Its own membership is to count, not its node's.
+    member.setsockopt(socket.IPPROTO_IP, IP_MULTICAST_ALL, 0)
+    for each in receiver, member:
+        threading.Thread(target=echo, args=[each]).start()
+    os.write(1, b"%d %d" % (receiver.getsockname()[1], member.getsockname()[1]))
     os.read(0, 1)
 
 
@@ -75,13 +82,16 @@ def ask():
             return
         connect()
         with socket.socket(type=socket.SOCK_DGRAM) as sender:
+            sender.settimeout(30), sender.sendto(b"all", (MANY, port_of_many))
+            assert sender.recv(9) == b"all"
+        with socket.socket(type=socket.SOCK_DGRAM) as sender:
             sender.settimeout(30), sender.connect(("127.0.0.1", port)), sender.send(b".")
             os.write(1, sender.recv(9))
 
 
 sys.excepthook, threading.excepthook = fail, lambda error: fail(*error)
 server, _, said = first = start("n2", serve)
-port = int(os.read(said, 9))
+port, port_of_many = map(int, os.read(said, 99).split())
 clients = [start(node, ask) for node in ("n1", "n3")]
 for _ in sys.stdin:
     for _, tell, hear in clients:

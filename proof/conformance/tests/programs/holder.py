@@ -47,10 +47,15 @@ os.write(sealed, b"kept")
 fcntl.fcntl(sealed, fcntl.F_ADD_SEALS, fcntl.F_SEAL_WRITE)
 datagrams = socket.socket(type=socket.SOCK_DGRAM)
 datagrams.bind(("127.0.0.1", 0))
+member = socket.socket(type=socket.SOCK_DGRAM)
+member.bind(("239.1.2.3", 0))
+member.setsockopt(socket.IPPROTO_IP, socket.IP_ADD_MEMBERSHIP, socket.inet_aton("239.1.2.3") + bytes(4))
+member.setsockopt(socket.IPPROTO_IP, IP_MULTICAST_ALL := 49, 0)
+member.settimeout(20)
 events = select.epoll()
 events.register(server, select.EPOLLIN)
 memory = os.open("/proc/meminfo", os.O_RDONLY)
-addresses = server.getsockname(), datagrams.getsockname()
+addresses = server.getsockname(), datagrams.getsockname(), member.getsockname()
 
 print(os.getpid(), addresses[0][1], sep="\n", flush=True)
 input()
@@ -61,8 +66,9 @@ client = socket.create_connection(addresses[0])
 assert events.poll(20) == [(server.fileno(), select.EPOLLIN)]
 os.write(say, b"x")
 assert client.recv(9) == b"served" and os.wait()[1] == 0
-socket.socket(type=socket.SOCK_DGRAM).sendto(b"word", addresses[1])
-assert datagrams.recv(9) == b"word"
+for receiver, address in zip([datagrams, member], addresses[1:]):
+    socket.socket(type=socket.SOCK_DGRAM).sendto(b"word", address)
+    assert receiver.recv(9) == b"word"
 assert scratch.tell() == 3 and mmap.mmap(scratch.fileno(), 0)[:] == b"abc".ljust(1 << 20, b"\0") + b"far"
 assert os.pread(sealed, 9, 0) == b"kept" and fcntl.fcntl(sealed, fcntl.F_GET_SEALS) & fcntl.F_SEAL_WRITE
 assert os.read(empty, 9) == b"" and os.read(memory, 8) == b"MemTotal"
