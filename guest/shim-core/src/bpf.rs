@@ -2,8 +2,10 @@
 //!
 //! ```text
 //! other architecture -> ENOSYS
+//! the doorbell       -> issued by the shim: notify the daemon (or EOPNOTSUPP when solo); else ENOSYS
 //! native by number   -> allow          (arch and number only: the kernel caches these)
-//! issued by the shim -> doorbell number: notify the daemon (or EOPNOTSUPP when solo); else allow
+//! refused            -> its errno      (whoever issues it: a guest can jump into the shim)
+//! issued by the shim -> allow
 //! otherwise          -> class of the number, with a look at one argument where the class says so
 //! ```
 //! Invariant: every path ends in a return, no jump leaves the program (checked by the tests'
@@ -84,6 +86,8 @@ const fn ret_errno(errno: Errno) -> u32 {
 const MMAP_FLAGS: u32 = 3;
 const MAP_SHARED: u32 = 1;
 const MAP_ANONYMOUS: u32 = 0x20;
+/// Of socket(2): vsock(7).
+const AF_VSOCK: u32 = 40;
 /// Of arch_prctl(2).
 const ARCH_SET_FS: u32 = 0x1002;
 
@@ -217,16 +221,16 @@ impl Program {
     pub fn filter(bell: Bell) -> Program {
         let mut program = Program { code: [Instruction::default(); PROGRAM_MAX], len: 0 };
         program.check_architecture();
-        let native = |c| Some(if c == Class::Native { c } else { Class::Trap });
-        let native = Runs::collect(native);
+        program.doorbell(bell);
         let fixups = program.len;
-        program.native_tree(native.as_slice());
+        let untrapped = Runs::collect(|c| Some(if c.may_trap() { Class::Trap } else { c }));
+        program.untrapped_tree(untrapped.as_slice());
         let tail = program.len;
         program.aim_jumps(fixups, tail);
-        program.shim_calls(bell);
+        program.give_the_shim(RET_ALLOW);
         program.emit(LOAD, 0, 0, AT_NR);
-        // Native calls have been allowed: they may count to any neighbour.
-        program.class_tree(Runs::collect(|c| (c != Class::Native).then_some(c)).as_slice());
+        // The others have been answered: they may count to any neighbour.
+        program.tree(Runs::collect(|c| c.may_trap().then_some(c)).as_slice(), Program::decide);
         program
     }
 
@@ -284,11 +288,11 @@ impl Program {
         self.code[at].jf = 1;
     }
 
-    fn native_tree(&mut self, runs: &[Run]) {
+    fn untrapped_tree(&mut self, runs: &[Run]) {
         self.tree(runs, |program, class| match class {
-            Class::Native => program.give(RET_ALLOW),
             // Aimed at the tail once its place is known.
-            _ => program.emit(JUMP, 0, 0, u32::MAX),
+            Class::Trap => program.emit(JUMP, 0, 0, u32::MAX),
+            _ => program.decide(class),
         });
     }
 
@@ -300,47 +304,57 @@ impl Program {
         }
     }
 
-    fn shim_calls(&mut self, bell: Bell) {
-        let answer = match bell {
+    fn doorbell(&mut self, bell: Bell) {
+        self.emit(EQUAL, 0, 6, low(doorbell::NR));
+        self.give_the_shim(match bell {
             Bell::Notify => RET_NOTIFY,
             Bell::Solo => ret_errno(Errno::EOPNOTSUPP),
-        };
-        self.emit(LOAD, 0, 0, AT_IP_HIGH);
-        self.emit(EQUAL, 0, 6, RESERVED_HIGH);
-        self.emit(LOAD, 0, 0, AT_IP_LOW);
-        self.emit(GREATER_EQUAL, 4, 0, low(layout::TEXT_END));
-        self.emit(LOAD, 0, 0, AT_NR);
-        self.emit(EQUAL, 0, 1, low(doorbell::NR));
-        self.give(answer);
-        self.give(RET_ALLOW);
+        });
+        self.give(ret_errno(Errno::ENOSYS));
     }
 
-    fn class_tree(&mut self, runs: &[Run]) {
-        self.tree(runs, |program, class| match class {
-            // Never reached.
-            Class::Native => program.give(RET_ALLOW),
-            Class::Trap => program.give(RET_TRAP),
-            Class::Refuse(errno) => program.give(ret_errno(errno)),
-            Class::Mapping => program.mapping(),
-            Class::Sharing => program.sharing(),
-            Class::Protecting => program.protecting(),
-            Class::Remapping => program.remapping(),
-            Class::Futex => program.futex(),
-            Class::Terminal => program.terminal(),
-            Class::DescriptorFlags => program.descriptor_flags(),
-            Class::PeerCredentials => program.allow_unless(2, u32::MAX, 17),
-            Class::PassCredentials => program.allow_unless(2, u32::MAX, 16),
-            Class::OtherProcess => program.allow_if(0, 0),
-            Class::ThreadPointer => program.allow_if(0, ARCH_SET_FS),
-            Class::Watch => program.allow_unless(1, u32::MAX, 1),
-            Class::Random => program.random(),
-            Class::CpuClock => program.cpu_clock(),
-        });
+    /// Goes on behind this if the shim has not issued the call.
+    fn give_the_shim(&mut self, action: u32) {
+        self.emit(LOAD, 0, 0, AT_IP_HIGH);
+        self.emit(EQUAL, 0, 3, RESERVED_HIGH);
+        self.emit(LOAD, 0, 0, AT_IP_LOW);
+        self.emit(GREATER_EQUAL, 1, 0, low(layout::TEXT_END));
+        self.give(action);
+    }
+
+    fn decide(&mut self, class: Class) {
+        match class {
+            Class::Native => self.give(RET_ALLOW),
+            Class::Trap => self.give(RET_TRAP),
+            Class::Refuse(errno) => self.give(ret_errno(errno)),
+            Class::Family => self.family(),
+            Class::Mapping => self.mapping(),
+            Class::Sharing => self.sharing(),
+            Class::Protecting => self.protecting(),
+            Class::Remapping => self.remapping(),
+            Class::Futex => self.futex(),
+            Class::Terminal => self.terminal(),
+            Class::DescriptorFlags => self.descriptor_flags(),
+            Class::PeerCredentials => self.allow_unless(2, u32::MAX, 17),
+            Class::PassCredentials => self.allow_unless(2, u32::MAX, 16),
+            Class::OtherProcess => self.allow_if(0, 0),
+            Class::ThreadPointer => self.allow_if(0, ARCH_SET_FS),
+            Class::Watch => self.allow_unless(1, u32::MAX, 1),
+            Class::Random => self.random(),
+            Class::CpuClock => self.cpu_clock(),
+        }
     }
 
     fn allow_or_trap(&mut self) {
         self.give(RET_ALLOW);
         self.give(RET_TRAP);
+    }
+
+    fn family(&mut self) {
+        self.emit(LOAD, 0, 0, at_arg(0));
+        self.emit(EQUAL, 1, 0, AF_VSOCK);
+        self.give(RET_ALLOW);
+        self.give(ret_errno(Errno::EAFNOSUPPORT));
     }
 
     fn mapping(&mut self) {

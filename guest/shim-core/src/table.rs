@@ -14,8 +14,10 @@ pub enum Class {
     Native,
     /// SIGSYS into the shim.
     Trap,
-    /// Answers an errno.
+    /// Answers an errno, to the shim as well.
     Refuse(Errno),
+    /// socket(2): native, but `EAFNOSUPPORT` for vsock(7), to the shim as well.
+    Family,
     /// Native unless the range of the first two arguments may meet the reserved range.
     Mapping,
     /// mmap(2): the same, and trapped if a file is shared for writing or with [`memory::MARKING_FLAGS`](crate::memory::MARKING_FLAGS).
@@ -44,6 +46,14 @@ pub enum Class {
     ThreadPointer,
     /// getrandom(2): native for lengths that no signal cuts.
     Random,
+}
+
+impl Class {
+    /// Whether such a call reaches the shim, with some arguments at least.
+    #[must_use]
+    pub fn may_trap(self) -> bool {
+        !matches!(self, Class::Native | Class::Refuse(_) | Class::Family)
+    }
 }
 
 /// One system call.
@@ -211,7 +221,7 @@ table! {
     38 SETITIMER Native, "cannot block; no name of a process";
     39 GETPID Trap, "a name of the fabric, not of the host";
     40 SENDFILE Trap, "may wait with a partial effect";
-    41 SOCKET Native, "cannot block; no name of a process";
+    41 SOCKET Family, "cannot block; vsock leaves any network namespace, for the host and its hypervisor";
     42 CONNECT Trap, "ports are the fabric's";
     43 ACCEPT Trap, "waits, perhaps with a limit of the socket's";
     44 SENDTO Trap, "may wait with a partial effect; ports are the fabric's";

@@ -22,6 +22,7 @@ fn class_of(row: &Row) -> String {
         Class::Native => "native".into(),
         Class::Trap => "trapped".into(),
         Class::Refuse(errno) => format!("refused: errno {}", errno.get()),
+        Class::Family => "native; refused for AF_VSOCK: errno 97".into(),
         Class::Mapping => "native; trapped in the reserved range".into(),
         Class::Sharing => {
             "native; trapped in the reserved range, and if a file is shared for writing".into()

@@ -8,7 +8,7 @@ use dunix_shim_core::bpf::{
     Bell, GUEST_PROBE, Instruction, MARK, Program, STRICT, WIDE, WIDE_PROBE,
 };
 use dunix_shim_core::socket::{SO_TYPE, SOCK_SEQPACKET, SOL_SOCKET};
-use dunix_shim_core::table::{self, Class};
+use dunix_shim_core::table;
 use dunix_shim_core::{Errno, nr};
 
 const SET_MODE_FILTER: u64 = 1;
@@ -256,5 +256,5 @@ pub(crate) fn send_listener(listener: i32) -> Result<(), Errno> {
 /// Whether the shim's own filters trap calls of this number, with some arguments at least.
 pub(crate) fn may_trap(number: u64) -> bool {
     let class = table::class(u32::try_from(number).unwrap_or(u32::MAX));
-    !matches!(class, Class::Native | Class::Refuse(_)) || is_wide() && table::WIDE.contains(&number)
+    class.may_trap() || is_wide() && table::WIDE.contains(&number)
 }

@@ -58,12 +58,8 @@ fn wanted(bell: Bell, call: &Call) -> u32 {
     let class = class(call.nr);
     let native = |is_native| if is_native { RET_ALLOW } else { RET_TRAP };
     let is_of_the_shim = (layout::BASE..layout::TEXT_END).contains(&call.ip);
-    if class == Class::Native {
-        return RET_ALLOW;
-    }
-    if is_of_the_shim {
+    if is_of_the_shim && u64::from(call.nr) == doorbell::NR {
         return match bell {
-            _ if u64::from(call.nr) != doorbell::NR => RET_ALLOW,
             Bell::Notify => RET_NOTIFY,
             Bell::Solo => ret_errno(Errno::EOPNOTSUPP),
         };
@@ -72,8 +68,11 @@ fn wanted(bell: Bell, call: &Call) -> u32 {
     let [first, second, third, fourth, ..] = call.args;
     match class {
         Class::Native => RET_ALLOW,
-        Class::Trap => RET_TRAP,
         Class::Refuse(errno) => ret_errno(errno),
+        Class::Family if low(first) == 40 => ret_errno(Errno::EAFNOSUPPORT),
+        Class::Family => RET_ALLOW,
+        _ if is_of_the_shim => RET_ALLOW,
+        Class::Trap => RET_TRAP,
         Class::Remapping if low(fourth) & 1 != 0 => RET_TRAP,
         Class::Sharing if low(fourth) & 0x21 == 1 && low(third) & 2 != 0 => RET_TRAP,
         Class::Sharing if low(fourth) & 0x2108 != 0 => RET_TRAP,
@@ -108,7 +107,7 @@ fn wanted(bell: Bell, call: &Call) -> u32 {
 fn telling_arguments() -> Vec<u64> {
     let mut values: Vec<u64> = (0..24).chain(0x1001..=0x1004).collect();
     values.extend([0x7f, 0x80, 0x81, 0x89, 0x8a, 0xff, 256, 257, 0x53ff, 0x5400, 0x54ff, 0x5500]);
-    values.extend([0x2000, 0x4_0000, 0x2_0022]);
+    values.extend([39, 40, 41, (1 << 32) | 40, 0x2000, 0x4_0000, 0x2_0022]);
     values.extend([0x8912, 0x7fff_ffff, 0x8000_0000, 0xffff_fffe, 0xffff_ffff, 1 << 32, 17 << 32]);
     values.extend([layout::BASE, layout::DATA_START, layout::END].map(|at| at - 1));
     values.extend([layout::BASE, layout::DATA_START, layout::END]);
@@ -175,7 +174,7 @@ fn a_tree_too_long_for_comparisons_is_searched_all_the_same() {
     let runs: Vec<Run> = (0..80).map(|at| Run { start: at * 3, class: class(at) }).collect();
     let mut program = Program { code: [Instruction::default(); PROGRAM_MAX], len: 0 };
     program.emit(LOAD, 0, 0, AT_NR);
-    program.class_tree(&runs);
+    program.tree(&runs, Program::decide);
     assert!(program.code[1].jt == 0 && program.code[2].code == JUMP, "it is too short");
     for nr in 0..240 {
         let got = run(&program, &Call { arch: 0, nr, ip: 0, args: [0, 0, 0, 1, 0, 0] });
@@ -200,7 +199,7 @@ fn every_number_answers_its_class() {
             | Class::Remapping
             | Class::Futex => RET_ALLOW,
             Class::PeerCredentials | Class::PassCredentials => RET_ALLOW,
-            Class::OtherProcess | Class::Random => RET_ALLOW,
+            Class::OtherProcess | Class::Random | Class::Family => RET_ALLOW,
             Class::CpuClock | Class::Watch | Class::Terminal => RET_ALLOW,
             Class::Trap | Class::DescriptorFlags => RET_TRAP,
             Class::ThreadPointer => RET_TRAP,

@@ -1,6 +1,6 @@
 """A user's process does the shim's part itself, and lies."""
-import ctypes, mmap, os, signal, struct, subprocess, sys, threading
-from nodes import IS_FABRIC, SHIM, attempt, become, move, next_node, node, ring, stays
+import ctypes, errno, mmap, os, signal, struct, subprocess, sys, threading
+from nodes import IS_FABRIC, SHIM, as_the_shim, attempt, become, move, next_node, node, ring, stays
 
 LIBC = ctypes.CDLL(None, use_errno=True)
 # `abi/guest-abi/src/layout.rs`
@@ -91,6 +91,17 @@ def mounts():
     liars.append(user_says(0))
     stays(b'mounts'), print(LIBC.umount(b'm')), move()
     for liar in liars: os.kill(liar, signal.SIGKILL), os.wait()
+
+def refusals():
+    """What is refused is refused to him, too, also after a move. A kernel would give him the first three, and find fault with the arguments of the rest."""
+    AF_VSOCK, USER_MODE_ONLY, SESSION_KEYRING = 40, 1, -3
+    calls = {'socket': (41, AF_VSOCK, 1, 0), 'userfaultfd': (323, USER_MODE_ONLY), 'keyctl': (250, 0, SESSION_KEYRING, 1),
+             'io_uring_setup': (425, 0, 0), 'bpf': (321, 0, 0, 1 << 20), 'perf_event_open': (298, 0, 0, 0)}
+    for _ in range(2 * IS_FABRIC):
+        answers = {name: errno.errorcode.get(-as_the_shim(*call)) for name, call in calls.items()}
+        assert list(answers.values()) == ['EAFNOSUPPORT', 'EPERM', 'ENOSYS', 'ENOSYS', 'EPERM', 'EPERM'], answers
+        move()
+    print('refused')
 
 signal.alarm(60), os.chmod('.', 0o777)
 globals()[sys.argv[1]]()

@@ -280,6 +280,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("wild_results_end_no_daemon", |lab| lied(lab, "results")),
     Scenario::new("secure_bits_are_not_believed", |lab| lied(lab, "bits")),
     Scenario::new("mounts_of_users_are_not_believed", |lab| lied(lab, "mounts")),
+    Scenario::new("refusals_hold_in_the_shim_s_range", |lab| lied(lab, "refusals")),
     Scenario::new("handles_lock_nothing", |lab| forged(lab, "locks")),
     Scenario::new("only_owners_read_unnoticed", |lab| forged(lab, "unnoticed")),
     Scenario::new("users_make_up_no_events_of_devices", |lab| forged(lab, "events")),

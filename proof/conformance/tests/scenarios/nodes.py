@@ -1,5 +1,5 @@
-"""A module for scenarios. `move` takes the caller, or another process, to another node; `become` makes it a plain user; `ring` rings the doorbell
-behind the shim's back, and says `-ENOSYS` on the host."""
+"""A module for scenarios. `move` takes the caller, or another process, to another node; `become` makes it a plain user; `as_the_shim` makes a call
+from the shim's range; `ring` rings the doorbell so, and says `-ENOSYS` on the host."""
 import contextlib, ctypes, errno, os, signal, subprocess, time
 USER, SHIM = 1000, 0x567f_0000_0000
 IS_FABRIC = os.path.exists('/dev/dunix')
@@ -11,10 +11,11 @@ def outcome(act, *arguments):
     except OSError as error: return errno.errorcode[error.errno]
 def become():
     os.setgroups([]), os.setgid(USER), os.setuid(USER), ctypes.CDLL(None).prctl(4, 1, 0, 0, 0)
-def ring(*words):
+def ring(*words): return as_the_shim(0x4d55, *words)
+def as_the_shim(number, *words):
     at, long = SHIM + 4080, ctypes.c_long
     ctypes.CDLL(None).mmap(long(SHIM), long(4096), 5, 0x100022, -1, long(0))
-    with open('/proc/self/mem', 'r+b', 0) as memory: memory.seek(at), memory.write(bytes.fromhex('b8554d0000 0f05 c3'))
+    with open('/proc/self/mem', 'r+b', 0) as memory: memory.seek(at), memory.write(b'\xb8' + number.to_bytes(4, 'little') + bytes.fromhex('0f05 c3'))
     return ctypes.CFUNCTYPE(long)(at)(*(long(word) if isinstance(word, int) else word for word in words))
 def until_asleep(pid):
     while not all(time.sleep(.01) or open(f'/proc/{pid}/stat').read().rpartition(') ')[2][0] == 'S' for _ in range(10)): pass
