@@ -92,7 +92,11 @@ impl ProcTable {
             return;
         }
         match target {
-            KillTarget::Process(Pid::INIT) => self.kill_init(token, request),
+            KillTarget::Process(thread @ Pid::INIT)
+            | KillTarget::Thread { process: Some(Pid::INIT), thread }
+            | KillTarget::Thread { process: None, thread: thread @ Pid::INIT } => {
+                self.kill_init(token, thread, request);
+            }
             target => {
                 let reply = match token {
                     None => None,
@@ -135,10 +139,14 @@ impl ProcTable {
     }
 
     /// No program runs as process 1: it may be asked for, and ignores all signals.
-    fn kill_init(&mut self, token: Option<Token>, request: SignalRequest) {
+    fn kill_init(&mut self, token: Option<Token>, thread: Pid, request: SignalRequest) {
         let Some(token) = token else { return };
-        let may = request.sender.is_privileged;
-        self.reply_now(token, if may { Ok(Answer::Done) } else { Err(Errno::EPERM) });
+        let result = match thread {
+            Pid::INIT if request.sender.is_privileged => Ok(Answer::Done),
+            Pid::INIT => Err(Errno::EPERM),
+            _ => Err(Errno::ESRCH),
+        };
+        self.reply_now(token, result);
     }
 
     /// Delivers a signal and answers its sender, unless the host has to say first whether it has room.
