@@ -111,6 +111,9 @@ int main(void) {
 	args.exit_signal = 65;
 	refused("signal", &args, sizeof args);
 	args.exit_signal = SIGCHLD;
+	args.flags = 1ull << 63;
+	refused("flag", &args, sizeof args);
+	args.flags = 0;
 	args.stack = (uintptr_t)stack;
 	refused("stack", &args, sizeof args);
 	puts("");

@@ -8,6 +8,8 @@ pub const PARTS_MAX: u64 = 1024;
 pub const RWF_NOWAIT: u64 = 0x8;
 /// Of pwritev2(2): the bytes go to the file's end.
 pub const RWF_APPEND: u64 = 0x10;
+/// Of pwritev2(2): `EPIPE` comes without SIGPIPE.
+pub const RWF_NOSIGNAL: u64 = 0x100;
 /// Of ioctl(2): how many bytes there are to read.
 pub const FIONREAD: u32 = 0x541b;
 /// Of ioctl(2): sets or clears `O_NONBLOCK`.

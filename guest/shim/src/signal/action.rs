@@ -59,7 +59,7 @@ fn for_kernel(number: u32, action: &Action) -> Option<KernelAction> {
 
 /// rt_sigaction(2). Unless it `may_ring`, a change that the daemon has to know of is not made: `EAGAIN`.
 pub(crate) fn rt_sigaction(thread: &Thread, args: [u64; 6], may_ring: bool) -> Result<u64, Errno> {
-    let number = u32::try_from(args[0]).map_err(|_| Errno::EINVAL)?;
+    let number = host::uint_arg(args[0]);
     let (new, old) = (GuestAddr(args[1]), GuestAddr(args[2]));
     if args[3] != 8 || number == 0 || number > SIGNAL_MAX {
         return Err(Errno::EINVAL);

@@ -354,6 +354,8 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("pairs_know_their_makers", |lab| inherited(lab, "pair_knows_its_maker")),
     Scenario::new("lists_of_access_count_from_afar", |lab| inherited(lab, "lists_of_access_count")),
     Scenario::new("half_a_write_raises_sigpipe", |lab| inherited(lab, "half_written")),
+    Scenario::new("odd_arguments_are_judged_alike", |lab| odd(lab, "arguments")),
+    Scenario::new("process_1_has_a_thread", |lab| odd(lab, "first_process")),
     Scenario::new("half_letters_move", |lab| odd(lab, "names")),
     Scenario::new("personalities_of_threads_move", |lab| odd(lab, "personalities")),
     Scenario::new("listings_go_on_without_old_names", |lab| odd(lab, "relisted")),

@@ -609,4 +609,24 @@ def short_segment():
     try: move(), print(memory[PAGE - 1])
     finally: LIBC.shmctl(number, 0, None)
 
+def said_to(number, *words):
+    words = [ctypes.c_long(word) if isinstance(word, int) else word for word in words]
+    return LIBC.syscall(number, *words) >= 0 or errno.errorcode[ctypes.get_errno()]
+
+def arguments():
+    """Of an `int` the upper half does not count, and what is wrong with the rest is found before anything is done."""
+    ACCEPT4, BIND, EXECVEAT, SECCOMP, SIGACTION, UPPER = 288, 49, 322, 317, 13, 1 << 40
+    print(said_to(SIGACTION, UPPER | signal.SIGUSR1, 0, 0, 8), said_to(EXECVEAT, -100, b'nothing', 0, 0, UPPER))
+    print([said_to(SECCOMP, 1, flag, 0) for flag in (1, 1 << 30)])
+    print([attempt(os.open, f'/proc/self/{name}', os.O_DIRECTORY) for name in ('stat', 'status', 'mountinfo')])
+    listener, address = socket.socket(), struct.pack('H200x', socket.AF_INET)
+    print([said_to(BIND, listener.fileno(), address, length) for length in (129, -1, UPPER | 16)])
+    listener.listen(), listener.setblocking(False)
+    with away(): print([said_to(ACCEPT4, listener.fileno(), 0, 0, flags) for flags in (1, UPPER)])
+
+def first_process():
+    """Its thread is found, and no other."""
+    TKILL, TGKILL = 200, 234
+    print(said_to(TKILL, 1, 0), said_to(TGKILL, 1, 1, 0), said_to(TGKILL, 1, os.getpid(), 0))
+
 globals()[sys.argv[1]]()

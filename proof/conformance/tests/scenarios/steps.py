@@ -308,6 +308,8 @@ def broken_pipe_pending():
     read, write = os.pipe()
     other = child(lambda: (os.close(write), os.read(read, 1)))
     os.close(read), os.write(write, b"x"), os.waitpid(other, 0)
+    # RWF_NOSIGNAL, which kernels before 6.18 refuse.
+    say(tried(os.pwritev, write, [b"x"], -1, 0x100) != 1, signal.sigpending())
     say(tried(os.write, write, b"x"))
     say(info(signal.sigtimedwait([signal.SIGPIPE], 0)), ready(write, POLLOUT, 0))
 

@@ -20,7 +20,7 @@ use dunix_guest_abi::doorbell::{
     OP_AWAIT_PAGES, OP_EXE_PATH, OP_TO_HOST, PATH_BYTES, PROCESS_FILES,
 };
 use dunix_guest_abi::program_copy;
-use dunix_shim_core::fcntl::CREAT_FLAGS;
+use dunix_shim_core::fcntl::{CREAT_FLAGS, O_DIRECTORY};
 use dunix_shim_core::paths::{self, Paths};
 use dunix_shim_core::proc_path::{self, ProcPath};
 use dunix_shim_core::signal::SigSet;
@@ -382,6 +382,9 @@ pub(crate) fn has_name(path: GuestAddr) -> bool {
 /// Opens a text that holds numbers: of the objects of System V IPC, of the caller; of others too, if the
 /// nodes do not compose theirs.
 pub(crate) fn open_text(thread: &Thread, mask: SigSet, path: &[u8], flags: u64) -> Option<Answer> {
+    if flags & O_DIRECTORY != 0 {
+        return None;
+    }
     if let Some(columns) = proc_path::ipc_list(path) {
         let open = |path: Path| ipc::open_list(path.with_zero(), columns, flags);
         return proc_text::has_room().then(|| Path::join(&[path]).and_then(open).into());

@@ -29,7 +29,7 @@ use dunix_shim_core::fcntl::{
     F_GETFD, F_GETFL, F_SETFD, F_SETFL, F_SETSIG, O_ACCMODE, O_ASYNC, O_NONBLOCK, O_PATH, O_RDONLY,
     O_WRONLY,
 };
-use dunix_shim_core::io::{Io, PARTS_MAX};
+use dunix_shim_core::io::{Io, PARTS_MAX, RWF_NOSIGNAL};
 use dunix_shim_core::signal::{DEAF, SIGPIPE, SIGXFSZ, SigSet};
 use dunix_shim_core::socket::{
     MESSAGE_COUNT_AT, MSG_DONTWAIT, MSG_NOSIGNAL, MSG_PEEK, MSG_WAITALL, MSG_WAITFORONE, SO_TYPE,
@@ -126,6 +126,11 @@ pub(crate) fn attempt(thread: &Thread, mask: SigSet, number: u64, args: [u64; 6]
             && bytes_of(io, &args) == Some(0) =>
         {
             return Attempt::Ended(without_bytes(thread, io, args[0]));
+        }
+        nr::ACCEPT4
+            if u64::from(host::uint_arg(args[3])) & !(host::O_CLOEXEC | O_NONBLOCK) != 0 =>
+        {
+            return Attempt::Ended(Errno::EINVAL.as_result());
         }
         // The connection is to stay in its queue.
         nr::ACCEPT | nr::ACCEPT4 if !descriptor::is_any_free() => {
@@ -503,7 +508,8 @@ fn vector_bytes(vector: u64, parts: u64) -> Option<u64> {
 
 fn raises_sigpipe(number: u64, args: &[u64; 6]) -> bool {
     match number {
-        nr::WRITE | nr::WRITEV | nr::PWRITEV2 => true,
+        nr::WRITE | nr::WRITEV => true,
+        nr::PWRITEV2 => args[5] & RWF_NOSIGNAL == 0,
         nr::SENDTO => args[3] & MSG_NOSIGNAL == 0,
         nr::SENDMSG => args[2] & MSG_NOSIGNAL == 0,
         _ => false,

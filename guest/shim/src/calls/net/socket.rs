@@ -112,10 +112,8 @@ pub(crate) fn try_handle(
 fn bind_to_pid(thread: &Thread, [fd, at, bytes, ..]: [u64; 6]) -> Option<Answer> {
     /// Of `struct sockaddr_nl`.
     const BYTES: u32 = 12;
-    /// Of any address.
-    const BYTES_MAX: u32 = 128;
     let [family, port, groups]: [u32; 3] = guest::read(GuestAddr(at)).ok()?;
-    let fits = (BYTES..=BYTES_MAX).contains(&host::uint_arg(bytes));
+    let fits = (BYTES..=ADDRESS_BYTES_MAX).contains(&host::uint_arg(bytes));
     if family & 0xffff != u32::from(AF_NETLINK) || port != 0 || !fits {
         return None;
     }
@@ -126,13 +124,15 @@ fn bind_to_pid(thread: &Thread, [fd, at, bytes, ..]: [u64; 6]) -> Option<Answer>
     result.is_ok().then_some(Answer::Return(0))
 }
 
+/// `struct sockaddr_storage`: the kernel takes no longer address.
+const ADDRESS_BYTES_MAX: u32 = 128;
+
 /// The port of an address if it is one of the machine's [own](is_own).
 fn own_port(at: GuestAddr, bytes: u64) -> Option<Destination> {
     let mut address = [0u8; 28];
-    let bytes = usize::try_from(bytes).unwrap_or(0).min(address.len());
-    if bytes < 8 || guest::read_bytes(at, &mut address[..bytes]).is_err() {
-        return None;
-    }
+    let bytes = Some(host::uint_arg(bytes)).filter(|it| (8..=ADDRESS_BYTES_MAX).contains(it))?;
+    let bytes = host::to_usize(bytes.into()).min(address.len());
+    guest::read_bytes(at, &mut address[..bytes]).ok()?;
     let ip = match address[0] {
         // bind(2) takes either, for old programs.
         AF_INET | AF_UNSPEC => Ipv4Addr::from(*address[4..].first_chunk::<4>()?),

@@ -19,6 +19,8 @@ const CLONE_THREAD: u64 = 0x1_0000;
 const CLONE_DETACHED: u64 = 0x40_0000;
 const CLONE_CLEAR_SIGHAND: u64 = 1 << 32;
 const CLONE_INTO_CGROUP: u64 = 1 << 33;
+/// Later kernels have flags among these that confine a child: who asks for one must not believe that he has got it.
+const UNKNOWN: u64 = u64::MAX << 34;
 /// What clone(2) takes for the exit signal, and `CLONE_NEWTIME` here.
 const LOW_BYTE: u64 = 0xff;
 
@@ -32,7 +34,7 @@ fn wanted(at: GuestAddr, bytes: u64) -> Result<Wanted, Errno> {
     let [flags, pidfd, child_tid, parent_tid, exit_signal, stack, stack_bytes, tls, ..] = words;
     let [_, _, _, _, _, _, _, _, _, tids, _] = words;
     let has_both = |bits: u64| flags & bits == bits;
-    let is_wrong = flags & (CLONE_DETACHED | LOW_BYTE & !CLONE_NEWTIME) != 0
+    let is_wrong = flags & (UNKNOWN | CLONE_DETACHED | LOW_BYTE & !CLONE_NEWTIME) != 0
         || has_both(CLONE_SIGHAND | CLONE_CLEAR_SIGHAND)
         || flags & (CLONE_THREAD | CLONE_PARENT) != 0 && exit_signal != 0
         || exit_signal > u64::from(SIGNAL_MAX)

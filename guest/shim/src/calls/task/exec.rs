@@ -110,6 +110,7 @@ pub(crate) fn execve(thread: &Thread, context: &Context, args: [u64; 6]) -> Answ
 #[inline(never)] // Its path would be on the stack of every call.
 pub(crate) fn execveat(thread: &Thread, mask: SigSet, args: [u64; 6]) -> Answer {
     let [dir, path, argv, envp, flags, _] = args;
+    let flags = u64::from(host::uint_arg(flags));
     if flags & !(host::AT_EMPTY_PATH | host::AT_SYMLINK_NOFOLLOW) != 0 {
         return Answer::from(Err(Errno::EINVAL));
     }

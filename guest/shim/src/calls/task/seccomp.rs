@@ -92,6 +92,11 @@ fn strict(thread: &Thread) -> Result<u64, Errno> {
 /// Installs the guest's program (the third argument in both calls) behind the prologue.
 fn install(thread: &Thread, number: u64, mut args: [u64; 6]) -> Result<u64, Errno> {
     const BYTES: usize = size_of::<Instruction>();
+    if args[2] == 0 {
+        // So libseccomp asks which flags there are: `EFAULT`, or `EINVAL`.
+        // SAFETY: there is no program to read.
+        return unsafe { host::call(number, args) };
+    }
     let [len, filter]: [u64; 2] = guest::read(GuestAddr(args[2]))?;
     let len = usize::from((host::uint_arg(len) & 0xffff) as u16);
     let total = len + GUEST_PROLOGUE.len();
