@@ -622,7 +622,9 @@ def arguments():
     listener, address = socket.socket(), struct.pack('H200x', socket.AF_INET)
     print([said_to(BIND, listener.fileno(), address, length) for length in (129, -1, UPPER | 16)])
     listener.listen(), listener.setblocking(False)
-    with away(): print([said_to(ACCEPT4, listener.fileno(), 0, 0, flags) for flags in (1, UPPER)])
+    with away():
+        print([said_to(ACCEPT4, listener.fileno(), 0, 0, flags) for flags in (1, UPPER)])
+        print(attempt(listener.setsockopt, 777, 1, 1))
 
 def first_process():
     """Its thread is found, and no other."""

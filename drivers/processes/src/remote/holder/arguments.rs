@@ -26,6 +26,8 @@ const RECVFROM: u32 = 45;
 pub(crate) const SENDMSG: u32 = 46;
 const RECVMSG: u32 = 47;
 pub(super) const LISTEN: u32 = 50;
+const SETSOCKOPT: u32 = 54;
+const GETSOCKOPT: u32 = 55;
 pub(crate) const FCNTL: u32 = 72;
 /// Opens a FIFO: the descriptor is a handle on it (`O_PATH`), the first argument has the flags.
 pub(super) const OPENAT: u32 = 257;
@@ -305,7 +307,10 @@ fn plain(memory: &GuestMemory, number: u32, arguments: [u64; 5]) -> Result<CallA
 
 /// Reads the structures that a [plain call](plain_calls) takes.
 pub(crate) fn input_of(memory: &GuestMemory, number: u32, arguments: [u64; 5]) -> Result<Vec<u8>> {
-    let roles = plain_calls::roles(number, &arguments).ok_or(Errno::NOSYS)?;
+    // Who asks whether a socket has an option expects what getsockopt(2) lists.
+    let is_option = matches!(number, SETSOCKOPT | GETSOCKOPT);
+    let unknown = if is_option { Errno::NOPROTOOPT } else { Errno::NOSYS };
+    let roles = plain_calls::roles(number, &arguments).ok_or(unknown)?;
     let mut input = Vec::new();
     for (at, role) in roles.iter().enumerate().filter(|(at, _)| arguments[*at] != 0) {
         let bytes = match role {
