@@ -124,15 +124,16 @@ fn bind_to_pid(thread: &Thread, [fd, at, bytes, ..]: [u64; 6]) -> Option<Answer>
     result.is_ok().then_some(Answer::Return(0))
 }
 
-/// `struct sockaddr_storage`: the kernel takes no longer address.
+/// `struct sockaddr_storage`: bind(2) takes no longer address.
 const ADDRESS_BYTES_MAX: u32 = 128;
 
 /// The port of an address if it is one of the machine's [own](is_own).
 fn own_port(at: GuestAddr, bytes: u64) -> Option<Destination> {
     let mut address = [0u8; 28];
-    let bytes = Some(host::uint_arg(bytes)).filter(|it| (8..=ADDRESS_BYTES_MAX).contains(it))?;
-    let bytes = host::to_usize(bytes.into()).min(address.len());
-    guest::read_bytes(at, &mut address[..bytes]).ok()?;
+    let bytes = host::to_usize(host::uint_arg(bytes).into()).min(address.len());
+    if bytes < 8 || guest::read_bytes(at, &mut address[..bytes]).is_err() {
+        return None;
+    }
     let ip = match address[0] {
         // bind(2) takes either, for old programs.
         AF_INET | AF_UNSPEC => Ipv4Addr::from(*address[4..].first_chunk::<4>()?),
@@ -265,7 +266,7 @@ fn ask(thread: &Thread, context: &Context, op: u64, args: [u64; 6]) -> Result<u6
 
 /// Whether a bind(2) is to one of the machine's own addresses.
 pub(crate) fn names_own_port(args: [u64; 6]) -> bool {
-    own_port(GuestAddr(args[1]), args[2]).is_some()
+    host::uint_arg(args[2]) <= ADDRESS_BYTES_MAX && own_port(GuestAddr(args[1]), args[2]).is_some()
 }
 
 /// bind(2) to such an address. The kernel of the node that has its port decides whether it may be shared.
