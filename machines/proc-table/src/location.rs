@@ -29,7 +29,15 @@ impl ProcTable {
 
     pub(crate) fn handle_to_process(&mut self, pid: Pid, hops: u8, body: ProcessBody) {
         if pid == Pid::INIT {
-            return self.handle_to_init(body);
+            return match body {
+                // Their senders answer for process 1 themselves. One that has not is not left waiting.
+                ProcessBody::Signal { .. }
+                | ProcessBody::Ask { .. }
+                | ProcessBody::Regroup { .. } => {
+                    self.undeliverable_body(pid, body);
+                }
+                body => self.handle_to_init(body),
+            };
         }
         if let Some(process) = self.processes.get_mut(&pid) {
             if process.is_on_its_way() {

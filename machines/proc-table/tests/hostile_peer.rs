@@ -2,7 +2,7 @@
 //! panic, keeps its invariants, and its own processes stay usable.
 
 use dunix_ids::{NodeId, ObjectId, Pid};
-use dunix_proc_table::{ProcTable, RootSpec, SIGCHLD, TableConfig};
+use dunix_proc_table::{Effect, ProcTable, RootSpec, SIGCHLD, TableConfig};
 use dunix_wire::processes::{
     Answer, Child, ChildState, Errno, ExitStatus, MemberState, ProcMessage, ProcessBody,
     ProcessRecord, ReturnTo, Rusage, Sender, SignalAsker, SignalInfo, SignalRequest, SignalSerial,
@@ -300,4 +300,21 @@ proptest! {
             prop_assert_eq!(again, message);
         }
     }
+}
+
+#[test]
+fn who_asks_process_1_is_answered() {
+    let (own, peer) = (NodeId(1), NodeId(2));
+    let mut table = ProcTable::new(TableConfig { node: own, founder: own, needs_founder: false });
+    table.handle_node_up(Duration::ZERO, peer);
+    let reply = ReturnTo { node: peer, token: 7 };
+    let body = ProcessBody::Ask { question: Question::Group, reply };
+    table.handle_message(
+        Duration::ZERO,
+        peer,
+        ProcMessage::ToProcess { pid: Pid::INIT, hops: 0, body },
+    );
+    let message = ProcMessage::Reply { token: 7, result: Err(Errno::ESRCH) };
+    let answer = Effect::Send { to: peer, message };
+    assert!(std::iter::from_fn(|| table.poll_effect()).any(|effect| effect == answer));
 }
