@@ -357,6 +357,7 @@ impl Node {
         let contents = match question.path.as_slice() {
             _ if !question.contents => Vec::new(),
             b"cmdline" => b"dunix\0".to_vec(),
+            b"root" | b"cwd" => b"/".to_vec(),
             b"task" => listed(std::iter::once("1".to_owned())),
             _ => bare(&about, question)?,
         };

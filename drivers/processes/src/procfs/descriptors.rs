@@ -52,7 +52,7 @@ impl Node {
         let question = ProcQuestion { id, as_thread: false, path, contents: true, from: 0 };
         let (file, _) = self.ask_file(&question, None).await?;
         let [user, _] = self.rights_of(call.caller()?.host_tid, self.ids_base)?.fs_ids;
-        let who = self.onlooker(user, call.caller()?.host_tid);
+        let who = self.onlooker(user, call.caller()?.host_tid, file.process);
         let is_whole = file.contents.len() > STATUS_BYTES;
         if is_whole && self.may_look_into(&file, who) {
             Ok(file.contents)

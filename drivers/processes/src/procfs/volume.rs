@@ -160,8 +160,9 @@ impl Files {
             FileRequest::Open { open, .. } if open.write => Err(Errno::EACCES),
             FileRequest::Open { ino, .. } => {
                 hand_over().await;
-                let user = self.node.onlooker(user, host_tid);
-                let text = self.text_for(place(ino)?, user).await?;
+                let place = place(ino)?;
+                let user = self.node.onlooker(user, host_tid, place.id);
+                let text = self.text_for(place, user).await?;
                 let handle = self.fresh_serial();
                 lock(&self.open).open(handle, ino, user, text)?;
                 plain(FileReply::Opened { handle, cached: false })
@@ -279,6 +280,9 @@ impl Files {
         if let What::List(index) = place.what {
             return self.node.whole_list(PROC_LISTS[index]).await.map_err(errno_of);
         }
+        let is_of_mounts = matches!(&place.path()[..], b"mounts" | b"mountinfo");
+        let place =
+            Place { id: user.like_init.filter(|_| is_of_mounts).unwrap_or(place.id), ..place };
         let (mut text, mut _turn) = (Vec::new(), None);
         loop {
             if text.len() == PROC_TEXT_BYTES_MAX {
@@ -320,8 +324,13 @@ impl Files {
             ESRCH => Errno::ENOENT,
             errno => errno,
         })?;
-        if !self.node.may_look_into(&file, self.node.onlooker(user, host_tid)) {
+        let user = self.node.onlooker(user, host_tid, place.id);
+        if !self.node.may_look_into(&file, user) {
             return Err(Errno::EACCES);
+        }
+        // A text would lead him to his own root.
+        if place.id == Pid::INIT && user.like_init.is_none() {
+            return Err(Errno::ENOENT);
         }
         Ok((FileReply::Bytes, file.contents))
     }

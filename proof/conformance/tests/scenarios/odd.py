@@ -631,4 +631,15 @@ def first_process():
     TKILL, TGKILL = 200, 234
     print(said_to(TKILL, 1, 0), said_to(TGKILL, 1, 1, 0), said_to(TGKILL, 1, os.getpid(), 0))
 
+def first_root():
+    """Process 1 has the root and the mounts of who has not changed his, and is not taken to have those of who has. The host's may be anything."""
+    print(os.readlink('/proc/self/root'))
+    if not IS_FABRIC: return
+    first, ischroot = os.open('/proc/1', os.O_RDONLY), ['/usr/bin/ischroot']
+    assert os.path.samefile('/proc/1/root', '/') and os.readlink('/proc/1/cwd') == '/'
+    assert [subprocess.call(ischroot), subprocess.call(ischroot, user=1000)] == [1, 1]
+    with open('/proc/1/mounts') as mounts: assert mounts.read() == (mounts.seek(0), mounts.read())[1] and mounts.tell() > 0
+    os.chroot('.')
+    assert attempt(lambda: os.readlink('root', dir_fd=first)) == attempt(lambda: os.open('mountinfo', 0, dir_fd=first)) == os.strerror(errno.ENOENT)
+
 globals()[sys.argv[1]]()
