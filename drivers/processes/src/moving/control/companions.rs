@@ -102,19 +102,13 @@ impl State {
     /// The living processes of this node that descend from some by way of others of it.
     fn descendants_of(&self, pids: &[Pid]) -> Vec<Pid> {
         let mut family: BTreeSet<Pid> = pids.iter().copied().collect();
-        let mut descendants = Vec::new();
-        loop {
-            let is_child = |pid: &Pid| {
-                let parent = self.table.parent(*pid);
-                !family.contains(pid) && parent.is_some_and(|parent| family.contains(&parent))
-            };
-            let living = self.locals.iter().filter(|(_, local)| !local.is_ending);
-            let new: Vec<Pid> = living.map(|(pid, _)| *pid).filter(is_child).collect();
-            if new.is_empty() {
-                return descendants;
-            }
-            family.extend(&new);
-            descendants.extend(new);
+        let (mut descendants, mut generation) = (Vec::new(), pids.to_vec());
+        while !generation.is_empty() {
+            let children = generation.iter().flat_map(|pid| self.table.children_of(*pid));
+            let lives_here = |pid: &Pid| self.locals.get(pid).is_some_and(|local| !local.is_ending);
+            generation = children.filter(lives_here).filter(|pid| family.insert(*pid)).collect();
+            descendants.extend(&generation);
         }
+        descendants
     }
 }
