@@ -115,6 +115,10 @@ impl Mirrors {
             return Ok(Some(mirror));
         }
         let mirror = Arc::new(Mirror::new(shape)?);
+        // It cannot be filled once its reader is gone.
+        if shape == Shape::PipeWriter && ready & OUT == 0 {
+            mirror.show(&mut lock(&mirror.shown), 0, 0)?;
+        }
         mirror.show(&mut lock(&mirror.shown), ready, 0)?;
         // Not for each of the thousands that one process may bring.
         if mirrors.len().is_power_of_two() {
@@ -225,12 +229,7 @@ impl Mirror {
             former_home: None,
         };
         let file = fstat(&placeholder).map(|stat| (stat.st_dev, stat.st_ino))?;
-        let mirror = Mirror { shape, placeholder, file, shown: Mutex::new(shown) };
-        // It cannot be filled once its reader is gone.
-        if shape == Shape::PipeWriter {
-            mirror.show(&mut lock(&mirror.shown), 0, 0)?;
-        }
-        Ok(mirror)
+        Ok(Mirror { shape, placeholder, file, shown: Mutex::new(shown) })
     }
 
     /// A descriptor for a guest.

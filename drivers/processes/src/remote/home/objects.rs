@@ -180,6 +180,10 @@ impl Homes {
             if let Some(held) = kept.objects.get_mut(&serial) {
                 held.add(holder, 1);
             }
+            if matches!(object.purpose, Purpose::Calls(RemoteKind::Pipe | RemoteKind::Socket)) {
+                // Only the last close of these can wait, and that is the kept one's.
+                drop(object.original.into_inner());
+            }
             return Ok(serial);
         }
         if kept.objects.len() >= OBJECTS_MAX {
