@@ -53,6 +53,7 @@ pub use founder::Rested;
 pub use lease::LeaseHolder;
 pub use link::Responder;
 pub use mesh::Mesh;
+pub use outbox::corked;
 pub use statistics::{PeerTraffic, TopicTraffic};
 pub use stream::{MeshStream, StreamEnd, StreamError, StreamReceiver, StreamSender, Taker};
 pub use tls::provider as tls_provider;

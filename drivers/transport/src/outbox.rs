@@ -3,7 +3,8 @@
 //! Bounds: who can do without says how much may wait; frames of streams are bounded by their credit. All else is taken, since nobody would make up
 //! for its loss, and a peer that reads nothing is cut off ([`Pulse::Deaf`](dunix_membership::Pulse::Deaf)).
 //!
-//! Who queues little while the connection's task sleeps writes it himself: to wake the task would take longer.
+//! Who queues little while the connection's task sleeps writes it himself: to wake the task would take longer. Who has several frames
+//! to queue does so [`corked`].
 
 use crate::cause::Cause;
 use bytes::Bytes;
@@ -12,8 +13,9 @@ use dunix_wire::{
     frame::{Header, Kind},
 };
 use std::{
+    cell::RefCell,
     collections::VecDeque,
-    sync::{Mutex, Weak},
+    sync::{Arc, Mutex, MutexGuard, Weak},
     task::{Context, Poll, Waker},
 };
 
@@ -21,6 +23,23 @@ use std::{
 const LITTLE_BYTES_MAX: usize = 16 << 10;
 /// The same of an answer, whose sender has nothing to go on with: what a kernel reads at once, and its header.
 const LITTLE_ANSWER_BYTES_MAX: usize = 132 << 10;
+
+thread_local! {
+    /// While the thread is [`corked`]: where it has queued frames.
+    static CORKED: RefCell<Option<Vec<Arc<Outbox>>>> = const { RefCell::new(None) };
+}
+
+/// What `send` queues for a peer goes in one write, when it returns at the latest: the peer is woken once. So it must not wait for any answer.
+pub fn corked<R>(send: impl FnOnce() -> R) -> R {
+    let outer = CORKED.replace(Some(Vec::new()));
+    let result = send();
+    for outbox in CORKED.replace(outer).into_iter().flatten() {
+        let state = outbox.state.lock().expect("no panic under this lock");
+        let is_little = state.bytes <= LITTLE_BYTES_MAX;
+        have_written(state, is_little);
+    }
+    result
+}
 
 /// A frame on its way out.
 pub(crate) struct Frame {
@@ -86,21 +105,28 @@ pub(crate) struct Outbox {
 
 impl Outbox {
     /// Queues a frame, unless more than so many bytes would wait then.
-    pub(crate) fn push_within(&self, frame: Frame, limit: usize) -> Result<(), Refused> {
+    pub(crate) fn push_within(self: &Arc<Self>, frame: Frame, limit: usize) -> Result<(), Refused> {
         self.add([frame], limit)
     }
 
     /// Queues a frame that must not be lost while the connection stands.
-    pub(crate) fn push_always(&self, frame: Frame) -> Result<(), Refused> {
+    pub(crate) fn push_always(self: &Arc<Self>, frame: Frame) -> Result<(), Refused> {
         self.push_all([frame])
     }
 
     /// The same of several, which are written together.
-    pub(crate) fn push_all(&self, frames: impl IntoIterator<Item = Frame>) -> Result<(), Refused> {
+    pub(crate) fn push_all(
+        self: &Arc<Self>,
+        frames: impl IntoIterator<Item = Frame>,
+    ) -> Result<(), Refused> {
         self.add(frames, usize::MAX)
     }
 
-    fn add(&self, frames: impl IntoIterator<Item = Frame>, limit: usize) -> Result<(), Refused> {
+    fn add(
+        self: &Arc<Self>,
+        frames: impl IntoIterator<Item = Frame>,
+        limit: usize,
+    ) -> Result<(), Refused> {
         let mut state = self.state.lock().expect("no panic under this lock");
         if state.closed {
             return Err(Refused::Closed);
@@ -120,18 +146,20 @@ impl Outbox {
             state.frames.extend(cause);
             state.frames.push_back(frame);
         }
+        let note = |all: &mut Vec<Arc<Outbox>>| {
+            if !all.iter().any(|known| Arc::ptr_eq(known, self)) {
+                all.push(self.clone());
+            }
+        };
+        if CORKED.with_borrow_mut(|corked| corked.as_mut().map(note)).is_some() {
+            return Ok(());
+        }
         let little_max = match state.frames.back().map(|frame| frame.header.kind) {
             Some(Kind::Reply) => LITTLE_ANSWER_BYTES_MAX,
             _ => LITTLE_BYTES_MAX,
         };
         let is_little = state.bytes - before <= little_max;
-        let Some(task) = state.waker.take() else { return Ok(()) };
-        let writer = state.writer.clone();
-        drop(state);
-        let writer = writer.and_then(|writer| writer.upgrade());
-        if !writer.is_some_and(|writer| writer.write_at_once(is_little, &task)) {
-            task.wake();
-        }
+        have_written(state, is_little);
         Ok(())
     }
 
@@ -215,10 +243,20 @@ impl Outbox {
     }
 }
 
+/// Writes the frames that wait, or wakes the task for them, unless that is awake.
+fn have_written(mut state: MutexGuard<'_, State>, is_little: bool) {
+    let Some(task) = state.waker.take() else { return };
+    let writer = state.writer.clone();
+    drop(state);
+    let writer = writer.and_then(|writer| writer.upgrade());
+    if !writer.is_some_and(|writer| writer.write_at_once(is_little, &task)) {
+        task.wake();
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::sync::Arc;
 
     #[derive(Default)]
     struct Asked(Mutex<Vec<bool>>);
@@ -230,17 +268,51 @@ mod tests {
         }
     }
 
+    /// One whose task sleeps.
+    fn outbox(asked: &Arc<Asked>) -> Arc<Outbox> {
+        let (outbox, mut cx) = (Arc::<Outbox>::default(), Context::from_waker(Waker::noop()));
+        outbox.set_writer(Arc::<Asked>::downgrade(asked));
+        assert!(outbox.poll_take(&mut cx, &mut VecDeque::new()).is_pending());
+        outbox
+    }
+
+    fn push(outbox: &Arc<Outbox>, kind: Kind, kib: usize) {
+        let body = Bytes::from(vec![0_u8; kib * 1024]);
+        outbox.push_always(Frame::new(kind, Some(Topic::Files), 1, body)).unwrap();
+    }
+
+    #[test]
+    fn what_is_corked_is_written_once_for_each_peer() {
+        let asked = Arc::new(Asked::default());
+        let [little, much] = [(); 2].map(|()| outbox(&asked));
+        corked(|| {
+            for _ in 0..3 {
+                push(&little, Kind::Call, 1);
+                push(&much, Kind::Call, 8);
+            }
+            assert!(asked.0.lock().unwrap().is_empty());
+        });
+        assert_eq!(*asked.0.lock().unwrap(), [true, false]);
+    }
+
+    #[test]
+    fn a_cork_holds_up_no_other_thread() {
+        let asked = Arc::new(Asked::default());
+        let outbox = outbox(&asked);
+        corked(|| {
+            push(&outbox, Kind::Call, 1);
+            std::thread::scope(|scope| drop(scope.spawn(|| push(&outbox, Kind::Call, 1))));
+            assert_eq!(*asked.0.lock().unwrap(), [true]);
+        });
+    }
+
     #[test]
     fn who_answers_encrypts_more_himself_than_who_calls() {
         let asked = Arc::new(Asked::default());
         for (kind, kib) in
             [(Kind::Call, 16), (Kind::Call, 128), (Kind::Reply, 128), (Kind::Reply, 256)]
         {
-            let (outbox, mut cx) = (Outbox::default(), Context::from_waker(Waker::noop()));
-            outbox.set_writer(Arc::<Asked>::downgrade(&asked));
-            assert!(outbox.poll_take(&mut cx, &mut VecDeque::new()).is_pending());
-            let body = Bytes::from(vec![0_u8; kib * 1024_usize]);
-            outbox.push_always(Frame::new(kind, Some(Topic::Files), 1, body)).unwrap();
+            push(&outbox(&asked), kind, kib);
         }
         assert_eq!(*asked.0.lock().unwrap(), [true, false, true, false]);
     }

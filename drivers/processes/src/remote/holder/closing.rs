@@ -11,7 +11,7 @@
 use crate::node::{Node, State};
 use crate::remote::RemoteTable;
 use dunix_ids::{ObjectId, Pid};
-use dunix_transport::PATIENCE;
+use dunix_transport::{PATIENCE, corked};
 use dunix_wire::Topic;
 use dunix_wire::processes::{ProcessesCall, ProcessesMessage};
 use std::pin::Pin;
@@ -98,13 +98,15 @@ impl Node {
             objects.into_iter().for_each(|object| self.release_object(pid, object));
             return closing;
         };
-        for object in objects {
-            let Some(times) = self.let_go(object) else { continue };
-            let call = ProcessesCall::LetGo { object: object.serial, times, has_ended };
-            let body = dunix_wire::encode(&call);
-            let answer = mesh.call(object.home, Topic::Processes, body, PATIENCE);
-            closing.0.push(Box::pin(async move { drop(answer.await) }));
-        }
+        corked(|| {
+            for object in objects {
+                let Some(times) = self.let_go(object) else { continue };
+                let call = ProcessesCall::LetGo { object: object.serial, times, has_ended };
+                let body = dunix_wire::encode(&call);
+                let answer = mesh.call(object.home, Topic::Processes, body, PATIENCE);
+                closing.0.push(Box::pin(async move { drop(answer.await) }));
+            }
+        });
         if let Some(came_by) = came_by.filter(|_| !closing.0.is_empty()) {
             // First, so that it is asked while the others answer.
             closing.0.insert(0, Box::pin(came_by.has_left(mesh.clone())));

@@ -13,6 +13,7 @@ use crate::slots::Numbered;
 use dunix_ids::{NodeId, ObjectId};
 use dunix_keeper::protocol::{Meant, OpenSpec};
 use dunix_linux::Errno;
+use dunix_transport::corked;
 use dunix_wire::processes::DescriptorImage;
 use dunix_wire::processes::image::{DESCRIPTORS_MAX, DescriptorKind, RemoteKind};
 use dunix_wire::processes::relay::{Direction, Follows};
@@ -110,9 +111,7 @@ impl Node {
                 }
             }
         }
-        for (object, mirror) in rebuilt.table.mirrors() {
-            self.watch(object, mirror);
-        }
+        corked(|| rebuilt.table.mirrors().for_each(|(object, mirror)| self.watch(object, mirror)));
         Ok(rebuilt)
     }
 }
