@@ -131,6 +131,8 @@ pub const OP_PARKED: u64 = 29;
 pub const OP_SCRIPT_DONE: u64 = 30;
 /// By a script at an arrival: the daemon puts descriptors that it holds at their numbers. Returns 0.
 pub const OP_MOVE_DESCRIPTORS: u64 = 31;
+/// The child of a [`SCRIPT_FORK`](crate::moving::SCRIPT_FORK) is there: `a1` = its token. Returns its slot, or `ESRCH` if nobody waits for it.
+pub const OP_SCRIPT_CHILD: u64 = 73;
 /// pidfd_open(2): `a1` = pid, `a2` = [`PIDFD_NONBLOCK`] or 0. Returns a descriptor (`O_CLOEXEC`) that is
 /// readable once the process has ended, wherever it runs, `-ESRCH`, or `-EINVAL` for a thread.
 pub const OP_PIDFD_OPEN: u64 = 32;

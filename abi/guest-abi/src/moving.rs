@@ -185,6 +185,9 @@ pub const SCRIPT_AWAIT_TIMER: u64 = (1 << 32) + 3;
 /// Waits until no request of io_submit(2) is in flight and, unless `args[0]` is 0, eventfds have counted them all. `EBUSY`: some still are
 /// after 50 ms, or may be. For a thread of a process that has parked.
 pub const SCRIPT_AWAIT_REQUESTS: u64 = (1 << 32) + 4;
+/// Forks a process that is in arrival mode and has one thread; the copy is its sibling. That rings `OP_SCRIPT_CHILD` with `args[0]`, a secret
+/// by which the daemon knows it, and goes on as after `START_ARRIVAL`; it ends if it is refused. The result is its host PID. Must be the script's last call.
+pub const SCRIPT_FORK: u64 = (1 << 32) + 5;
 /// In [`SCRIPT_RESUME`]'s `args[1]`, for one of the threads: also
 /// applies the header's `slot`, `flags` and `remote_fds`, installs the signal actions and makes the contexts of io_setup(2). Their rings, the shim's data
 /// and the states of all threads must be in place before.

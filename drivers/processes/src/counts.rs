@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, PoisonError};
 
 /// The doorbell's operations, and what they are called in counts.
-const OPERATIONS: [(u64, &str); 70] = [
+const OPERATIONS: [(u64, &str); 71] = [
     (OP_START, "start"),
     (OP_FORK_PREPARE, "fork_prepare"),
     (OP_FORK_DONE, "fork_done"),
@@ -79,6 +79,7 @@ const OPERATIONS: [(u64, &str); 70] = [
     (OP_PIPE_SIZE, "pipe_size"),
     (OP_HALF_CLOSE, "half_close"),
     (OP_ENDING, "ending"),
+    (OP_SCRIPT_CHILD, "script_child"),
 ];
 /// What an operation without a name is counted as: a guest may ask anything.
 const OTHER: &str = "other";

@@ -190,7 +190,7 @@ impl Node {
 
     /// The keeper has forked.
     pub(crate) fn launch_spawned(&self, token: u64, host_pid: u32) {
-        if self.shell_spawned(token, host_pid) {
+        if self.shell_spawned(token, host_pid).is_some() {
             return;
         }
         self.with(|state, now| {

@@ -17,7 +17,7 @@ use crate::limits::Limits;
 use crate::list::Stories;
 use crate::moving::pager::{Offers, Paging, WorkingSet};
 use crate::moving::{
-    Away, Halls, Laid, Made, Moves, Patterns, ProgramCopies, Promised, Shell, Spawning,
+    Away, Halls, Laid, Made, Moves, Patterns, ProgramCopies, Promised, Spawning, Stem,
 };
 use crate::oom::OomKills;
 use crate::ops::{Errand, FilePrivileges, ForkClaims, Pidfds, PrivilegedShim};
@@ -40,6 +40,7 @@ use dunix_linux::capabilities::is_lent;
 use dunix_proc_table::{Effect, HostTarget, KillTarget, ProcTable, Token};
 use dunix_transport::Mesh;
 use dunix_wire::processes::processor::Processor;
+use dunix_wire::processes::resident::Privileges;
 use dunix_wire::processes::{Answer, Credentials, Errno, ExitStatus, MoveId, Rusage};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -130,8 +131,8 @@ pub(crate) struct Node {
     pub(crate) halls: Halls,
     /// Host processes that are being made for arrivals, by token.
     pub(crate) spawning: Mutex<BTreeMap<u64, Spawning>>,
-    /// Those that wait for the next arrival.
-    pub(crate) shells: Mutex<Vec<Shell>>,
+    /// Those of which they are forked, by whom they are for.
+    pub(crate) stems: Mutex<BTreeMap<Privileges, Arc<Stem>>>,
     /// Those that have the memory of a process that may come.
     pub(crate) laid: Mutex<BTreeMap<(MoveId, Pid), Laid>>,
     /// Which call of [`Node::lay`] is to bring one, by a number of its own. Locked before `laid`.
@@ -430,7 +431,7 @@ impl Node {
             spreading: tokio::sync::Mutex::default(),
             halls: Halls::default(),
             spawning: Mutex::default(),
-            shells: Mutex::default(),
+            stems: Mutex::default(),
             laid: Mutex::default(),
             laying: Mutex::default(),
             patterns: Patterns::default(),

@@ -14,6 +14,7 @@ use dunix_wire::processes::{self as wire, ExitStatus, Refusal};
 use fabric::Place;
 use rustix::fs::{FlockOperation, fcntl_lock};
 use rustix::io::Errno;
+use rustix::process::{Signal, kill_process};
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::path::PathBuf;
@@ -45,7 +46,7 @@ fn main() {
 async fn everything(nodes: [&Processes; 2]) {
     let wanted = std::env::args().nth(1).filter(|word| !word.starts_with("--")).unwrap_or_default();
     let times = std::env::args().nth(2).and_then(|times| times.parse().ok()).unwrap_or(10);
-    // First: no shell is ready yet.
+    // First: there is no stem yet.
     if "restore".contains(&wanted) {
         a_restore_is_given_up_at_any_step(nodes).await;
     }
@@ -54,6 +55,9 @@ async fn everything(nodes: [&Processes; 2]) {
     }
     if "counter".contains(&wanted) {
         a_counter_goes_on(nodes, times).await;
+    }
+    if "stems".contains(&wanted) {
+        stems_serve_many_and_are_replaced(nodes).await;
     }
     if "python".contains(&wanted) {
         python_goes_on(nodes, times).await;
@@ -174,6 +178,43 @@ async fn a_counter_goes_on(nodes: [&Processes; 2], times: usize) {
     drop(guest.say);
     assert_eq!(guest.end.await.unwrap().status, ExitStatus::Exited(7));
     println!("ok: counter");
+}
+
+/// Arrivals are forked of one process at each node; when that is killed, another takes its place.
+async fn stems_serve_many_and_are_replaced([one, other]: [&Processes; 2]) {
+    let mut guest = Guest::start(one, &[&compiled("counter.c", &[])]).await;
+    for round in 1..=2 {
+        guest.expect("a", &format!("{round} a")).await;
+        moves(guest.pid, [one, other], 4).await;
+        harness::until("only stems wait", || one.is_nothing_moving() && other.is_nothing_moving())
+            .await;
+        let killed = stems();
+        assert_eq!(killed.len(), 2);
+        for &stem in &killed {
+            kill_process(rustix::process::Pid::from_raw(stem.cast_signed()).unwrap(), Signal::KILL)
+                .unwrap();
+        }
+        harness::until("they have ended", || stems().is_empty()).await;
+    }
+    drop(guest.say);
+    assert_eq!(guest.end.await.unwrap().status, ExitStatus::Exited(7));
+    println!("ok: stems");
+}
+
+/// The children of this program's keepers that have become nobody: they still have the shim's name.
+fn stems() -> Vec<u32> {
+    let parent_and_name = |pid: u32| {
+        let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+        let (name, rest) = stat.split_once(" (")?.1.rsplit_once(") ")?;
+        Some((rest.split(' ').nth(1)?.parse::<u32>().ok()?, name.to_owned()))
+    };
+    let is_stem = |pid: &u32| {
+        parent_and_name(*pid).is_some_and(|(keeper, name)| {
+            name == "memfd:shim"
+                && parent_and_name(keeper).is_some_and(|it| it.0 == std::process::id())
+        })
+    };
+    dunix_linux::shortage::numbers_in("/proc").unwrap().into_iter().filter(is_stem).collect()
 }
 
 /// Threads that compute, sleep and wait for each other, while their process goes to and fro.

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! boot -> begin -> serve (arrival stack 0) -- SCRIPT_CLONE --> born, serve (another arrival stack)
+//!                    SCRIPT_FORK ---> in the child: serve (arrival stack 0)
 //!                    SCRIPT_RESUME -> resume -> park::resumed (the parked thread's own shim stack)
 //! ```
 //! Invariant: between `begin` and `resume` a thread reads and writes nothing but the script region, its
@@ -10,7 +11,7 @@
 use crate::arch::switch::{self, Clone};
 use crate::calls::locks::lease;
 use crate::calls::mm::{aio, memory};
-use crate::doorbell::{ring_raw, slot_at};
+use crate::doorbell::{ring, ring_raw, slot_at};
 use crate::park;
 use crate::process::{Process, set_has_connections};
 use crate::remote_fds::High;
@@ -19,7 +20,7 @@ use crate::signal::{self, action};
 use crate::thread::Thread;
 use crate::{fast, filter, host, report};
 use core::sync::atomic::Ordering;
-use dunix_guest_abi::doorbell::{OP_PARKED, OP_SCRIPT_DONE, StartInfo};
+use dunix_guest_abi::doorbell::{OP_PARKED, OP_SCRIPT_CHILD, OP_SCRIPT_DONE, StartInfo};
 use dunix_guest_abi::layout::{ARRIVAL_END, ARRIVAL_STACKS};
 use dunix_guest_abi::moving::{
     ARRIVAL_STACK_BYTES, HAS_CONNECTIONS, PARK_STRICT, ParkRecord, RESUME_PROCESS,
@@ -31,16 +32,23 @@ use dunix_shim_core::{Errno, nr};
 /// What a thread of an arriving process shares with the first: everything.
 const CLONE_FLAGS: u64 = 0x100 | 0x200 | 0x400 | 0x800 | 0x1_0000 | 0x4_0000;
 const CLONE_CHILD_CLEARTID: u64 = 0x20_0000;
+/// The child is the keeper's, with its maker's signal for its end.
+const CLONE_PARENT: u64 = 0x8000;
 
 /// Serves the daemon's scripts from here on, away from the stack that the daemon overwrites.
 pub(crate) fn begin(info: &StartInfo) -> ! {
     if let Err(error) = script::map_for_arrival() {
         report::fatal("no memory for an arrival", "errno", u64::from(error.get()));
     }
-    script::set_slot(info.slot);
+    serve_first(info.slot, info.pid)
+}
+
+/// The first thread of a process begins to serve.
+fn serve_first(slot: u32, tid: u32) -> ! {
+    script::set_slot(slot);
     let top = ARRIVAL_STACKS + ARRIVAL_STACK_BYTES;
-    // SAFETY: just mapped and unused; `serve` never returns.
-    unsafe { switch::call_on(top, serve, u64::from(info.pid)) }
+    // SAFETY: mapped, and nothing on it is used again; `serve` never returns.
+    unsafe { switch::call_on(top, serve, u64::from(tid)) }
 }
 
 /// A thread of arrival mode; `tid` is its number in the fabric.
@@ -72,6 +80,19 @@ pub(crate) fn clone(args: [u64; 6], at: u32) -> i64 {
     let wanted = Clone { flags: CLONE_FLAGS | clears, parent_tid: 0, child_tid: clear_tid, tls: 0 };
     // SAFETY: an arrival stack that the daemon says is free; `born` never returns.
     unsafe { switch::clone_onto(&wanted, stack_top, born, at.into()) }
+}
+
+/// `SCRIPT_FORK`: another process in arrival mode. Comes back in its maker only.
+pub(crate) fn fork(token: u64) -> i64 {
+    // SAFETY: the child has memory of its own, and the one thread that there is.
+    match unsafe { host::call(nr::CLONE, [CLONE_PARENT, 0, 0, 0, 0, 0]) } {
+        Ok(0) => match ring(OP_SCRIPT_CHILD, [token, 0, 0, 0]) {
+            Ok(slot) => serve_first(host::uint_arg(slot), script::header().owner),
+            Err(_) => host::exit_group(0),
+        },
+        Ok(child) => child.cast_signed(),
+        Err(error) => error.as_result(),
+    }
 }
 
 /// `SCRIPT_RESUME`: becomes the thread that parked with the record at `args[0]`; comes back only with an

@@ -11,8 +11,8 @@ use core::sync::atomic::{AtomicU32, Ordering};
 use dunix_guest_abi::layout::{ARRIVAL_END, SCRIPT_CALLS, SCRIPT_END, SCRIPT_START};
 use dunix_guest_abi::moving::{
     CALL_STOP_ON_ERROR, CALL_STOP_ON_SUCCESS, SCRIPT_AWAIT_REQUESTS, SCRIPT_AWAIT_TIMER,
-    SCRIPT_CALLS_MAX, SCRIPT_CLONE, SCRIPT_RESUME, SCRIPT_START_REAL, ScriptCall, ScriptHeader,
-    wake_bit,
+    SCRIPT_CALLS_MAX, SCRIPT_CLONE, SCRIPT_FORK, SCRIPT_RESUME, SCRIPT_START_REAL, ScriptCall,
+    ScriptHeader, wake_bit,
 };
 use dunix_shim_core::futex::FUTEX_WAIT_BITSET;
 use dunix_shim_core::{Errno, nr};
@@ -102,7 +102,7 @@ pub(crate) fn wait(command_seq: &AtomicU32, seen: u32, tid: u32) {
     let _ = unsafe { host::call(nr::FUTEX, [word, FUTEX_WAIT_BITSET, seen.into(), 0, 0, bit]) };
 }
 
-/// Does calls, and returns the index behind the last that it did. A thread that resumes tells that to `leaving`, and goes on in `resumed`.
+/// Does calls, and returns the index behind the last that it did. A thread that resumes or forks tells that to `leaving` before; the former goes on in `resumed`.
 fn perform(calls: Range<u32>, role: Role, leaving: impl Fn(u32), resumed: park::Waiting) -> u32 {
     let mut next = calls.start;
     while next < calls.end {
@@ -121,6 +121,11 @@ fn perform(calls: Range<u32>, role: Role, leaving: impl Fn(u32), resumed: park::
                     note(0);
                     leaving(next);
                 })
+            }
+            SCRIPT_FORK if role == Role::Arriving && next == calls.end => {
+                // First: the child has a copy of this script, and is not to take it for a new one.
+                leaving(next);
+                arrive::fork(wanted.args[0])
             }
             _ => execute(&wanted, role),
         };
@@ -158,6 +163,7 @@ fn execute(call: &ScriptCall, role: Role) -> i64 {
             aio::await_requests(call.args[0] != 0).map_or_else(Errno::as_result, |()| 0)
         }
         SCRIPT_CLONE
+        | SCRIPT_FORK
         | SCRIPT_RESUME
         | SCRIPT_AWAIT_REQUESTS
         | SCRIPT_START_REAL

@@ -123,6 +123,8 @@ pub struct DraftImage {
     /// As in [`ResidentImage`].
     pub shim: u64,
     pub kernel: KernelPages,
+    /// Those of its first thread.
+    pub privileges: Privileges,
     /// By address, none overlapping, all [unshared](Backing::is_unshared).
     pub mappings: Vec<Mapping>,
     /// Some of the pages that have to be there before the process runs; at most [`DRAFT_BYTES_MAX`] in all.
@@ -217,6 +219,22 @@ pub struct Rights {
     pub securebits: u32,
     /// Effective, permitted, inheritable, bounding, ambient (capabilities(7)).
     pub capabilities: [u64; 5],
+}
+
+/// The part of [`Rights`] that a process cannot get back once it has given it up. Those that differ in it are not to learn where each other's memory lies.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub struct Privileges {
+    /// Real, effective, saved.
+    pub uids: [u32; 3],
+    pub gids: [u32; 3],
+    /// Capabilities, a bit each.
+    pub permitted: u64,
+}
+
+impl From<&Rights> for Privileges {
+    fn from(rights: &Rights) -> Privileges {
+        Privileges { uids: rights.uids, gids: rights.gids, permitted: rights.capabilities[1] }
+    }
 }
 
 impl ResidentImage {

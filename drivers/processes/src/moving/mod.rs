@@ -57,7 +57,7 @@ pub(crate) use process::donor::Donor;
 pub(crate) use process::freeze::Frozen;
 pub(crate) use process::image::{program_of, treatment_of};
 pub(crate) use process::program_copy::ProgramCopies;
-pub(crate) use process::shell::{Shell, Spawning};
+pub(crate) use process::shell::{Spawning, Stem};
 pub(crate) use sharing::named::{Away, Hidden, is_hidden_name};
 pub(crate) use sharing::objects::Objects;
 pub(crate) use sharing::rebuilt::Made;

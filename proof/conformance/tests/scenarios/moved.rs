@@ -357,6 +357,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("odd_arguments_are_judged_alike", |lab| odd(lab, "arguments")),
     Scenario::new("process_1_has_a_thread", |lab| odd(lab, "first_process")),
     Scenario::new("process_1_has_the_root", |lab| odd(lab, "first_root")),
+    Scenario::new("users_learn_no_addresses_of_others", |lab| odd(lab, "addresses")),
     Scenario::new("half_letters_move", |lab| odd(lab, "names")),
     Scenario::new("personalities_of_threads_move", |lab| odd(lab, "personalities")),
     Scenario::new("listings_go_on_without_old_names", |lab| odd(lab, "relisted")),

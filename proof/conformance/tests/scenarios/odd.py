@@ -642,4 +642,13 @@ def first_root():
     os.chroot('.')
     assert attempt(lambda: os.readlink('root', dir_fd=first)) == attempt(lambda: os.open('mountinfo', 0, dir_fd=first)) == os.strerror(errno.ENOENT)
 
+def addresses():
+    """Processes with other privileges do not get their new mappings at the same place, though they come to the same node."""
+    def place(**how):
+        child = subprocess.Popen([sys.executable, '-c', MAPS_LATER], stdin=subprocess.PIPE, stdout=subprocess.PIPE, cwd='/', **how)
+        child.stdout.readline(), move(child.pid)
+        return child.communicate()[0]
+    MAPS_LATER = 'import ctypes, mmap, sys; print(flush=True); sys.stdin.read(); print(ctypes.addressof(ctypes.c_char.from_buffer(mmap.mmap(-1, 1 << 26, mmap.MAP_PRIVATE))))'
+    print(len({int(place(**how)) for how in ({}, {'user': 1000}, {'user': 1001}, {'user': 1001, 'group': 1001})}))
+
 globals()[sys.argv[1]]()

@@ -6,6 +6,7 @@ use crate::moving::memory::postcopy::ARRIVING_WAIT;
 use crate::moving::parked::script;
 use crate::moving::sharing::objects::Journey;
 use crate::moving::{Arrival, Frozen, Hidden, Made, Objects, Origin};
+use crate::node::lock;
 use crate::{Boxed, Processes};
 use dunix_ids::Pid;
 use dunix_wire::decode;
@@ -100,8 +101,9 @@ impl Processes {
     #[doc(hidden)]
     #[must_use]
     pub fn is_nothing_moving(&self) -> bool {
-        let ready = crate::node::lock(&self.0.shells).len() + crate::node::lock(&self.0.laid).len();
-        self.0.halls.count() == ready && crate::node::lock(&self.0.spawning).is_empty()
+        let stems = lock(&self.0.stems).values().filter(|stem| stem.is_standing()).count();
+        self.0.halls.count() == stems + lock(&self.0.laid).len()
+            && lock(&self.0.spawning).is_empty()
     }
 
     async fn stay(&self, pid: Pid, frozen: Frozen, refusal: Refusal) -> Refusal {

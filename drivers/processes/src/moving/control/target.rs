@@ -57,7 +57,6 @@ impl Node {
         let Package { members, frozen_micros, if_welcome, given_up, pattern, .. } = package;
         let records: Vec<ProcessRecord> =
             members.iter().map(|member| member.record.clone()).collect();
-        let is_drafted = members.iter().all(|member| member.is_drafted);
         let prepared = async {
             if if_welcome && !self.policy.takes_programs(self.id) {
                 // Whoever sends them has not heard of that yet.
@@ -87,10 +86,6 @@ impl Node {
             if let Some(pattern) = pattern {
                 self.lay_spare(from, pattern);
             }
-            // Who comes without a draft stands still for want of one. Otherwise the pages go first.
-            if !is_drafted {
-                self.ready_a_shell();
-            }
             let (mut bytes, mut lost) = (0, Vec::new());
             for (&pid, arriving) in pids.iter().zip(arriving) {
                 // Pages that never come are the end of the process, which needs none then.
@@ -104,9 +99,6 @@ impl Node {
             let lost = pids.into_iter().filter(|pid| lost.contains(pid)).collect();
             self.advance_move(Input::Whole { id, bytes, lost });
             self.arrived.notify_waiters();
-            if is_drafted {
-                self.ready_a_shell();
-            }
         }
     }
 

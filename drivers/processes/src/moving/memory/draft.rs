@@ -12,6 +12,7 @@ use super::dirty_tracking::{Copied, NotCopied, Pages, Tracked, held_by, outside}
 use super::mappings::{self, Foreseen, Known};
 use super::pages::{self, Sink, is_shims};
 use super::smaps::Area;
+use crate::host::{Status, proc_errno, proc_text};
 use crate::moving::Made;
 use crate::moving::pager::{Content, PageSource};
 use crate::moving::parked::script::{Particulars, Script, host};
@@ -25,7 +26,7 @@ use dunix_migration::Rounds;
 use dunix_wire::Topic;
 use dunix_wire::processes::resident::{
     Backing, DRAFT_BYTES_MAX, DraftImage, DraftPages, KernelPages, MAPPING_GROWS_DOWN,
-    MAPPING_HUGE_PAGES, MAPPING_LOCKED, MAPPING_WIPE_ON_FORK, Mapping,
+    MAPPING_HUGE_PAGES, MAPPING_LOCKED, MAPPING_WIPE_ON_FORK, Mapping, Privileges,
 };
 use dunix_wire::processes::{Asker, MoveId, MoveWish, ProcessesAnswer, ProcessesCall, Refusal};
 use std::collections::BTreeMap;
@@ -76,6 +77,7 @@ impl Draft {
     /// The same with these of its mappings.
     pub(super) fn with(node: &Node, host_pid: u32, foreseen: Foreseen) -> Result<Draft, Errno> {
         let Foreseen { known, kernel, looks } = foreseen;
+        let status = proc_text(host_pid, "status").map_err(|error| proc_errno(&error))?;
         let source = pages::source_of(host_pid, looks.iter(), false)?;
         let (memory, mut room) = (GuestMemory::of(host_pid), DRAFT_BYTES_MAX);
         let mut pages = Vec::new();
@@ -89,7 +91,9 @@ impl Draft {
         }
         let kernel = KernelPages { fingerprint: node.kernel_fingerprint()?, ranges: kernel };
         let mappings = known.iter().filter_map(|known| known.mapping.clone()).collect();
-        let image = DraftImage { shim: node.shim_fingerprint(), kernel, mappings, pages };
+        let Status { uids, gids, permitted, .. } = Status::parse(&status, node.ids_base);
+        let (shim, privileges) = (node.shim_fingerprint(), Privileges { uids, gids, permitted });
+        let image = DraftImage { shim, kernel, privileges, mappings, pages };
         Ok(Draft { known, image, tracked: None, open_to: None })
     }
 
@@ -234,12 +238,18 @@ pub(crate) struct Laid {
     /// Slices of the process's own memory have come, too. Until then it does without huge pages.
     pub(crate) is_filled: bool,
     /// By which it was laid out.
-    draft: Arc<DraftImage>,
+    pub(super) draft: Arc<DraftImage>,
     /// When its node was last heard of it.
     since: Instant,
 }
 
 impl Laid {
+    /// A shell that has all of a draft. None of its pages count as having come for it.
+    pub(super) fn new(shell: Shell, draft: Arc<DraftImage>) -> Laid {
+        let mappings = draft.mappings.clone();
+        Laid { shell, mappings, bytes: 0, is_filled: false, draft, since: Instant::now() }
+    }
+
     /// All of its pages are going to be there before it runs.
     pub(super) async fn allow_huge_pages(&self, node: &Node) -> Result<(), Refusal> {
         let mut script = Script::new();
@@ -394,17 +404,18 @@ impl Node {
             let model = model.ok_or_else(|| host(Errno::STALE, "finding a draft's model"))?;
             draft.pages.extend(alike::copy(&model.pages, &runs).ok_or(Refusal::Protocol)?);
         }
-        let laid = self.lay_out(from, id, Arc::new(draft)).await?;
-        Ok(Laid { bytes, ..laid })
+        let draft = Arc::new(draft);
+        let shell = self.lay_out(from, id, draft.clone()).await?;
+        Ok(Laid { bytes, ..Laid::new(shell, draft) })
     }
 
-    /// None of its pages count as having come for this shell.
+    /// Makes a shell that has all of a draft.
     pub(super) async fn lay_out(
         self: &Arc<Node>,
         from: NodeId,
         id: MoveId,
         draft: Arc<DraftImage>,
-    ) -> Result<Laid, Refusal> {
+    ) -> Result<Shell, Refusal> {
         if id.source != from {
             return Err(Refusal::Protocol);
         }
@@ -412,17 +423,16 @@ impl Node {
         if lock(&self.laid).len() >= LAID_MAX {
             return Err(Refusal::TooManyMoves);
         }
-        let shell = self.take_shell().await?;
+        let shell = self.make_shell(draft.privileges).await?;
         self.map_draft(&shell, &draft).await?;
-        let mappings = draft.mappings.clone();
         let laid = self.runtime.spawn_blocking(move || {
             let nothing = Made::default();
-            let mut sink = Sink::new(shell.hall.host_pid, &mappings, &nothing);
+            let mut sink = Sink::new(shell.hall.host_pid, &draft.mappings, &nothing);
             for DraftPages { address, bytes } in &draft.pages {
                 let put = sink.put(*address, Content::Bytes(bytes));
                 put.map_err(|errno| host(errno, "writing pages"))?;
             }
-            Ok(Laid { shell, mappings, bytes: 0, is_filled: false, draft, since: Instant::now() })
+            Ok(shell)
         });
         laid.await.unwrap_or(Err(Refusal::ShuttingDown))
     }

@@ -1,5 +1,5 @@
 //! Drafts that serve many: children of one parent differ in few pages, so their target keeps the [draft](super::draft) of one of
-//! them, with the working set, and has a shell laid out by it before the next one is made.
+//! them, with the working set, lays a [stem](Stem) out by it, and forks that before the next child is made.
 //!
 //! ```text
 //! source: Node::pattern_for --- KeepPattern, ExtendPattern ---> target: Node::keep_pattern
@@ -8,12 +8,13 @@
 //! ```
 //! Invariant: a pattern that is in use never changes. Each child is compared with all of it, so it gets nothing that is only a sibling's.
 
+use super::dirty_tracking::Pages;
 use super::draft::{Draft, Laid, READY_WAIT, bytes_of, is_plain};
 use super::mappings::{Foreseen, Known, foresee};
 use super::smaps::{Area, EXECUTE};
 use crate::moving::pager::WorkingSet;
 use crate::moving::parked::script::host;
-use crate::moving::process::shell::READY_LIFETIME;
+use crate::moving::process::shell::{READY_LIFETIME, Stem};
 use crate::node::{Node, lock};
 use dunix_ids::{Ino, NodeId, VolumeId};
 use dunix_linux::Errno;
@@ -21,13 +22,14 @@ use dunix_linux::guest_memory::GuestMemory;
 use dunix_linux::page_scan::PageScan;
 use dunix_wire::processes::pages::WINDOW_BYTES;
 use dunix_wire::processes::resident::{
-    DraftImage, DraftPages, MAPPING_DROPPABLE, MAPPING_HUGE_PAGES, MAPPING_LOCKED,
+    DraftImage, DraftPages, MAPPING_DROPPABLE, MAPPING_HUGE_PAGES, MAPPING_LOCKED, MAPPING_NO_FORK,
     MAPPING_WIPE_ON_FORK, Mapping,
 };
 use dunix_wire::processes::{
     Credentials, MoveId, ProcessesAnswer, ProcessesCall, ProcessesMessage, Refusal,
 };
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::task::JoinHandle;
@@ -44,6 +46,9 @@ const KEPT_MAX: usize = 8;
 const BYTES_MAX: usize = 6 << 20;
 /// Runs of pages in one message; none is longer than a window.
 const RUNS_AT_ONCE: usize = 24;
+/// Mappings that a stem's child would not have as they are, or not without further huge pages.
+const NOT_INHERITED: u32 =
+    MAPPING_LOCKED | MAPPING_NO_FORK | MAPPING_WIPE_ON_FORK | MAPPING_HUGE_PAGES;
 
 /// What children have in common that go by one pattern.
 pub(crate) struct Likeness {
@@ -99,11 +104,12 @@ enum Role {
     Follower(Option<Arc<Pattern>>),
 }
 
-/// A shell that is being laid out, or has been. Dropped, it ends when that is done.
+/// A shell that is being forked, or has been. Dropped, it ends when that is done.
 type Laying = JoinHandle<Result<Laid, Refusal>>;
 
 struct Kept {
     draft: Arc<DraftImage>,
+    stem: Arc<Stem>,
     spare: Option<Laying>,
 }
 
@@ -235,7 +241,7 @@ impl Node {
         if all.len() >= KEPT_MAX || all.contains_key(&(from, id)) {
             return false;
         }
-        all.insert((from, id), Kept { draft: Arc::new(draft), spare: None });
+        all.insert((from, id), Kept { draft: Arc::new(draft), stem: Arc::default(), spare: None });
         self.give_up_later(move |node| node.patterns.forget(from, id));
         true
     }
@@ -246,17 +252,22 @@ impl Node {
         from: NodeId,
         id: MoveId,
     ) -> Result<Laid, Refusal> {
-        let taken = lock(&self.patterns.kept)
-            .get_mut(&(from, id))
-            .map(|kept| (kept.spare.take(), kept.draft.clone()));
-        let (spare, draft) = taken.ok_or_else(|| host(Errno::STALE, "finding its pattern"))?;
-        if let Some(spare) = spare
-            && let Ok(Ok(laid)) = spare.await
-            && has_all(laid.shell.hall.host_pid, &draft.pages)
+        let gone = || host(Errno::STALE, "finding its pattern");
+        let take =
+            |kept: &mut Kept| kept.spare.take().unwrap_or_else(|| self.fork_kept(from, id, kept));
+        let laying = lock(&self.patterns.kept).get_mut(&(from, id)).map(take).ok_or_else(gone)?;
+        if let Ok(Ok(laid)) = laying.await
+            && has_all(laid.shell.hall.host_pid, &laid.draft)
         {
             return Ok(laid);
         }
-        self.begin_laying(from, id, draft).await.map_err(|_| Refusal::ShuttingDown)?
+        // Its stem may lack the same.
+        let anew = |kept: &mut Kept| {
+            (kept.stem, kept.spare) = (Arc::default(), None);
+            self.fork_kept(from, id, kept)
+        };
+        let laying = lock(&self.patterns.kept).get_mut(&(from, id)).map(anew).ok_or_else(gone)?;
+        laying.await.map_err(|_| Refusal::ShuttingDown)?
     }
 
     /// Has a shell ready for the next child of a pattern.
@@ -264,15 +275,16 @@ impl Node {
         if let Some(kept) = lock(&self.patterns.kept).get_mut(&(from, id))
             && kept.spare.is_none()
         {
-            kept.spare = Some(self.begin_laying(from, id, kept.draft.clone()));
+            kept.spare = Some(self.fork_kept(from, id, kept));
         }
     }
 
-    fn begin_laying(self: &Arc<Node>, from: NodeId, id: MoveId, draft: Arc<DraftImage>) -> Laying {
-        let node = self.clone();
+    fn fork_kept(self: &Arc<Node>, from: NodeId, id: MoveId, kept: &Kept) -> Laying {
+        let (node, stem, draft) = (self.clone(), kept.stem.clone(), kept.draft.clone());
         self.runtime.spawn(async move {
-            let laid = tokio::time::timeout(READY_LIFETIME, node.lay_out(from, id, draft)).await;
-            laid.unwrap_or(Err(Refusal::TooSlow))
+            let forking = stem.fork(&node, node.lay_out(from, id, draft.clone()));
+            let shell = tokio::time::timeout(READY_LIFETIME, forking).await;
+            Ok(Laid::new(shell.unwrap_or(Err(Refusal::TooSlow))?, draft))
         })
     }
 }
@@ -287,7 +299,7 @@ fn for_siblings(mut foreseen: Foreseen) -> Foreseen {
     let code: BTreeSet<u64> = executed.map(|it| it.area.inode).collect();
     let is_lasting = |inode: u64| code.contains(&inode) && Ino(inode).volume() == VolumeId::TREE;
     let may_stay = |mapping: &Mapping| {
-        mapping.flags & (MAPPING_LOCKED | MAPPING_WIPE_ON_FORK | MAPPING_HUGE_PAGES) == 0
+        mapping.flags & NOT_INHERITED == 0
             && mapping.backing.file().is_none_or(|file| file.inode.is_some_and(is_lasting))
     };
     let left_out = known.iter_mut().filter_map(|it| it.mapping.take_if(|it| !may_stay(it)));
@@ -296,13 +308,24 @@ fn for_siblings(mut foreseen: Foreseen) -> Foreseen {
     foreseen
 }
 
-/// Whether a shell still has these pages: it may have been killed, and truncate(2) takes even private copies away.
-fn has_all(host_pid: u32, pages: &[DraftPages]) -> bool {
+/// Whether a shell still has the pages of a draft: it may have been killed, and truncate(2) takes even private copies of a file's away.
+fn has_all(host_pid: u32, draft: &DraftImage) -> bool {
+    let files = draft.mappings.iter().filter(|mapping| mapping.backing.file().is_some());
+    let files: Pages = files.map(|mapping| mapping.start..mapping.end).collect();
+    let runs = draft
+        .pages
+        .iter()
+        .map(|run| run.address..run.address.saturating_add(run.bytes.len() as u64));
+    has_own(host_pid, runs.filter(|run| files.overlaps(run)))
+}
+
+/// Whether all pages of these runs are a process's own.
+fn has_own(host_pid: u32, mut runs: impl Iterator<Item = Range<u64>>) -> bool {
     let Ok(scan) = PageScan::of(host_pid) else { return false };
-    pages.iter().all(|DraftPages { address, bytes }| {
-        let mut runs = Vec::new();
-        scan.own_pages(*address..address.saturating_add(bytes.len() as u64), &mut runs).is_ok()
-            && runs.iter().map(bytes_of).sum::<usize>() == bytes.len()
+    runs.all(|run| {
+        let mut own = Vec::new();
+        scan.own_pages(run.clone(), &mut own).is_ok()
+            && own.iter().map(bytes_of).sum::<usize>() == bytes_of(&run)
     })
 }
 
@@ -351,10 +374,22 @@ mod tests {
     }
 
     #[test]
+    fn what_a_fork_leaves_out_is_not_held() {
+        let of = |flags| {
+            let backing = Backing::Anonymous;
+            let mapping = Mapping { start: 0, end: 1, protection: 3, key: 0, flags, backing };
+            Known { area: Area::default(), mapping: Some(mapping) }
+        };
+        let known = [0, MAPPING_NO_FORK, MAPPING_WIPE_ON_FORK].map(of).into();
+        let left = for_siblings(Foreseen { known, ..Foreseen::default() });
+        assert!(left.known.iter().map(|it| it.mapping.is_some()).eq([true, false, false]));
+    }
+
+    #[test]
     fn a_page_that_is_gone_is_missed() {
         let memory = std::hint::black_box(vec![1_u8; 8192]);
         let has =
-            |address| has_all(std::process::id(), &[DraftPages { address, bytes: vec![1; 4096] }]);
+            |address: u64| has_own(std::process::id(), std::iter::once(address..address + 4096));
         assert!(has((memory.as_ptr() as u64).next_multiple_of(4096)));
         assert!(!has(4096));
     }

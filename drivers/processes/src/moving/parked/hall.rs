@@ -2,7 +2,7 @@
 //!
 //! Every process that is frozen, arrives, or has given itself away has a [`Hall`], found by its host
 //! number until the host process ends. Its threads ring `OP_PARKED` and `OP_SCRIPT_DONE`; at an
-//! arrival, which the table does not know yet, also `OP_START` and `OP_MOVE_DESCRIPTORS`.
+//! arrival, which the table does not know yet, also `OP_START` or `OP_SCRIPT_CHILD`, and `OP_MOVE_DESCRIPTORS`.
 
 use crate::call::DoorbellCall;
 use crate::moving::descriptors::written_files::Lent;
@@ -10,7 +10,8 @@ use crate::node::{Node, lock};
 use crate::slots::{PinnedSlot, SlotIndex};
 use dunix_guest_abi::ABI_VERSION;
 use dunix_guest_abi::doorbell::{
-    OP_MOVE_DESCRIPTORS, OP_PARKED, OP_SCRIPT_DONE, OP_START, START_ARRIVAL, StartInfo,
+    OP_MOVE_DESCRIPTORS, OP_PARKED, OP_SCRIPT_CHILD, OP_SCRIPT_DONE, OP_START, START_ARRIVAL,
+    StartInfo,
 };
 use dunix_linux::{Errno, Result};
 use std::collections::{BTreeMap, BTreeSet};
@@ -219,6 +220,11 @@ impl Node {
         &self,
         call: DoorbellCall,
     ) -> core::result::Result<(), DoorbellCall> {
+        if call.op() == OP_SCRIPT_CHILD {
+            let slot = self.shell_spawned(call.arg(1), call.host_tid());
+            call.conclude(slot.map(|slot| i64::from(slot.get())).ok_or(Errno::SRCH));
+            return Ok(());
+        }
         if !matches!(call.op(), OP_START | OP_PARKED | OP_SCRIPT_DONE | OP_MOVE_DESCRIPTORS) {
             return Err(call);
         }

@@ -352,7 +352,7 @@ impl Maker {
         let shell = async {
             match laid {
                 Some(Laid { shell, mappings, bytes, .. }) => Ok((shell, Some(mappings), bytes)),
-                None => Ok((node.take_shell().await?, None, 0)),
+                None => Ok((node.make_shell((&image.identity.rights).into()).await?, None, 0)),
             }
         };
         let (shell, pages) = tokio::join!(shell, pages);
