@@ -1,5 +1,5 @@
 //! What a process's next node makes ready while the process still runs: its memory, with the pages of files that it has
-//! changed, and [perhaps](super::dirty_tracking) all others. Once it stands still, only what is different is made anew.
+//! changed, and all others if they are [few](pages::is_little) or [tracked](super::dirty_tracking). Once it stands still, only what is different is made anew.
 //!
 //! ```text
 //! source: Node::foretell --- DraftImage ---> target: Node::lay: a shell with that memory, for each process of a move
@@ -12,7 +12,7 @@ use super::dirty_tracking::{Copied, NotCopied, Pages, Tracked, held_by, outside}
 use super::mappings::{self, Foreseen, Known};
 use super::pages::{self, Sink, is_shims};
 use super::smaps::Area;
-use crate::host::{Status, proc_errno, proc_text};
+use crate::host::{Status, held_bytes, proc_errno, proc_text};
 use crate::moving::Made;
 use crate::moving::pager::{Content, PageSource};
 use crate::moving::parked::script::{Particulars, Script, host};
@@ -22,6 +22,7 @@ use crate::node::{Node, lock};
 use dunix_ids::{NodeId, Pid};
 use dunix_linux::Errno;
 use dunix_linux::guest_memory::GuestMemory;
+use dunix_linux::page_scan::PageScan;
 use dunix_migration::Rounds;
 use dunix_wire::Topic;
 use dunix_wire::processes::resident::{
@@ -78,10 +79,15 @@ impl Draft {
     pub(super) fn with(node: &Node, host_pid: u32, foreseen: Foreseen) -> Result<Draft, Errno> {
         let Foreseen { known, kernel, looks } = foreseen;
         let status = proc_text(host_pid, "status").map_err(|error| proc_errno(&error))?;
-        let source = pages::source_of(host_pid, looks.iter(), false)?;
+        let PageSource { mut needed, rest, .. } = pages::source_of(host_pid, looks.iter(), false)?;
+        if pages::is_little(held_bytes(&status).0, &rest) {
+            let scan = PageScan::of(host_pid)?;
+            rest.into_iter().try_for_each(|range| scan.own_pages(range, &mut needed))?;
+            needed.sort_unstable_by_key(|run| run.start);
+        }
         let (memory, mut room) = (GuestMemory::of(host_pid), DRAFT_BYTES_MAX);
         let mut pages = Vec::new();
-        for run in source.needed {
+        for run in needed {
             let mut bytes = vec![0; bytes_of(&run).min(room)];
             // What cannot be read now may be when it stands still.
             if memory.read(run.start, &mut bytes).is_ok() && !bytes.is_empty() {
@@ -191,7 +197,7 @@ pub(super) fn bytes_of(range: &Range<u64>) -> usize {
     usize::try_from(range.end - range.start).unwrap_or(usize::MAX)
 }
 
-/// Whether a mapping is memory of no file, of which a draft has no pages but those that are tracked.
+/// Whether a mapping is memory of no file, and nothing special.
 pub(super) fn is_plain(mapping: &Mapping) -> bool {
     let special = MAPPING_GROWS_DOWN | MAPPING_LOCKED | MAPPING_WIPE_ON_FORK | MAPPING_HUGE_PAGES;
     mapping.backing == Backing::Anonymous

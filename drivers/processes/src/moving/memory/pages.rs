@@ -13,7 +13,18 @@ use dunix_linux::page_scan::PageScan;
 use dunix_wire::processes::pages::OBJECTS_START;
 use dunix_wire::processes::resident::Mapping;
 use std::fs::File;
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
+
+/// So little memory, in mappings of so many bytes, is sent sooner than the target has prepared for pages that follow.
+const LITTLE_BYTES: u64 = 512 << 10;
+const LITTLE_SPAN_BYTES: u64 = 256 << 20;
+
+/// Whether no pages are to follow a process that holds so many bytes of its own, of which those in `rest` could.
+pub(crate) fn is_little(held: u64, rest: &[Range<u64>]) -> bool {
+    held <= LITTLE_BYTES
+        && rest.iter().map(|it| it.end - it.start).sum::<u64>() <= LITTLE_SPAN_BYTES
+}
 
 /// Whether an address is in the reserved range.
 pub(crate) fn is_shims(address: u64) -> bool {

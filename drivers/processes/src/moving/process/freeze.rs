@@ -329,6 +329,8 @@ impl Frozen {
     ) -> Result<(Vec<u8>, bool), Refusal> {
         let node = self.node.clone();
         let flushed = node.flush_for_departure(self.pid);
+        // Its pages would be there before their policies are. To copy much memory again would be worse.
+        let draft = draft.filter(|draft| !self.is_bound || draft.tracked.is_some());
         let (draft, copied) = self.look_at_tracked(draft).await;
         let is_safe = is_safe || draft.as_ref().is_some_and(|draft| draft.tracked.is_some());
         let begun = self.comparing.take();

@@ -31,9 +31,6 @@ use std::sync::{Arc, OnceLock};
 
 /// Whose threads have run times that a node has admitted (sched(7)).
 const SCHED_DEADLINE: u8 = 6;
-/// So little memory, in mappings of so many bytes, is sent sooner than the target has prepared for pages that follow.
-const LITTLE_BYTES: u64 = 512 << 10;
-const LITTLE_SPAN_BYTES: u64 = 256 << 20;
 
 /// A description and what it promises.
 pub(crate) struct Described {
@@ -241,8 +238,7 @@ pub(crate) fn describe(
         Common::default()
     };
     let (own, shared) = crate::host::held_bytes(status);
-    let spanned: u64 = source.rest.iter().map(|range| range.end - range.start).sum();
-    source.is_safe |= own <= LITTLE_BYTES && spanned <= LITTLE_SPAN_BYTES;
+    source.is_safe |= pages::is_little(own, &source.rest);
     source.is_safe |= offer.descriptors.iter().any(postcopy::is_own_memory);
     let late = if source.is_safe { &[][..] } else { &source.rest };
     let late = late.iter().map(|range| (range.start, range.end)).collect();
