@@ -65,7 +65,7 @@ pub use run::{
 pub use volume::{VolumeInfo, VolumeRequest, VolumeSource};
 
 /// The version of everything in this crate; a server refuses another.
-pub const VERSION: u32 = 20;
+pub const VERSION: u32 = 21;
 /// Greatest bytes of a frame, its length field apart.
 pub const FRAME_BYTES_MAX: usize = 1 << 20;
 /// Greatest bytes of one data frame's payload.

@@ -22,6 +22,10 @@ pub struct NodeInfo {
     pub plain_text: bool,
     /// CPUs that it may use, in thousandths.
     pub cpus_milli: u32,
+    /// The greatest baseline that they have, such as `x86-64-v3,aes`; empty if it does not answer.
+    pub greatest_baseline: String,
+    /// The one that its programs are shown, if any.
+    pub baseline: Option<String>,
     /// Runnable processes, averaged, in thousandths; `None` if unknown.
     pub load_milli: Option<u32>,
     pub processes: u32,

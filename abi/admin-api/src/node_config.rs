@@ -74,6 +74,9 @@ pub struct NodeConfig {
     pub root: Root,
     /// Place every exec round robin over the nodes.
     pub spread: bool,
+    /// All that programs are shown of their processor, such as `x86-64-v3,aes`; `None`: what it has.
+    #[serde(default)]
+    pub baseline: Option<String>,
     /// Processors that the node's guests may use.
     pub cpus: f64,
     /// Bytes of memory that they may use; `None`: all that the machine has.

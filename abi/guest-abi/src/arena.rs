@@ -48,6 +48,8 @@ pub const SLOT_TRACED: u32 = 1 << 4;
 pub struct NodeFacts {
     /// What `cpuid` answers, in the order of [`cpuid::questions`].
     pub answers: [cpuid::Answer; cpuid::ANSWERS],
+    /// What this kernel notes in a signal's frame of the registers there: the first words of `struct _fpx_sw_bytes`.
+    pub frame_layout: [AtomicU32; 5],
     /// The file of shim and arena (`st_dev`, `st_ino`).
     pub file: [AtomicU64; 2],
     /// Goes up before another node is told what is locked here: whoever was granted a lock of a file

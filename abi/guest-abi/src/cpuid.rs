@@ -1,9 +1,14 @@
 //! The node's table of what `cpuid` answers, for dynamic linkers: on a virtual machine each leaves for the hypervisor, and they ask dozens of times.
 //!
 //! It has the answers of one processor. Where others would answer otherwise (their own numbers, the caches of a hybrid), that is one at which the
-//! program could have begun.
+//! program could have begun. On a node with a baseline it has no more than that, and answers every `cpuid` of every file: those are made [`TRAP`].
 
 use core::sync::atomic::AtomicU32;
+
+/// The instruction.
+pub const CPUID: [u8; 2] = [0x0f, 0xa2];
+/// What stands in its place: `daa`, which raises `SIGILL` in 64 bits, and its own second byte.
+pub const TRAP: [u8; 2] = [0x27, CPUID[1]];
 
 /// A row of the table.
 #[repr(C, align(32))]
@@ -18,7 +23,7 @@ pub struct Answer {
     pub subleaf: AtomicU32,
 }
 
-/// Leaves that dynamic linkers ask for, the most frequent first, and how many of their subleaves; 0: ecx does not count.
+/// Leaves that dynamic linkers ask for, among which are all that name instructions; the most frequent first, and how many of their subleaves; 0: ecx does not count.
 const LEAVES: [(u32, u32); 16] = [
     (4, 5),
     (2, 0),

@@ -16,6 +16,7 @@ pub const NR: u64 = 0x4d55;
 pub const RING_ANEW: i64 = i64::MIN;
 /// A guest tree starts with this descriptor open: a SEQPACKET socket on which the shim sends its
 /// seccomp listener (one byte and `SCM_RIGHTS`) before its first doorbell, and then closes. One that fails before sends its last words there.
+/// A byte waits in it if the node has a [baseline](START_BASELINE).
 pub const BOOT_FD: i32 = 1000;
 
 /// First doorbell of every image: after boot and after every host exec.
@@ -184,6 +185,8 @@ pub const PROC_LISTS: [&str; 9] = [
     "sysvipc/sem",
     "sysvipc/msg",
 ];
+/// The name below `/proc` of what tells of processors. [`PROCESS_FILES`] has it without what the node's baseline hides.
+pub const PROC_PROCESSORS: &str = "cpuinfo";
 /// What a descriptor of another process stands for: `a1` = its PID, `a2` = the descriptor, `a3` = `*mut [u8]`, `a4` = its length. Writes
 /// x86-64's `struct stat`, then the text of the descriptor's link, and returns how many bytes; 0: its path in `/proc` tells.
 pub const OP_DESCRIBE: u64 = 60;
@@ -312,6 +315,13 @@ pub const OP_LEARN_SIZE: u64 = 64;
 pub const OP_AWAIT_PAGES: u64 = 65;
 /// Is answered when the kernel has taken those pages of the caller that it had refused. Returns 1 if further ones may be on their way, else 0.
 pub const OP_AWAIT_PLACING: u64 = 66;
+/// Where a file has `cpuid` instructions: `a1` = fd, `a2..a3` = offsets, `a4` = `*mut [u64; CPUID_SITES_MAX]`. Writes the first offsets of
+/// that range, and returns how many; `-ENOEXEC`: that cannot be known.
+pub const OP_CPUID_SITES: u64 = 74;
+/// See [`OP_CPUID_SITES`].
+pub const CPUID_SITES_MAX: usize = 64;
+/// The caller may see all that its processor can do from now on ([`START_BASELINE`]): `a1` = 1 because of protection keys, else 0.
+pub const OP_LEAVE_BASELINE: u64 = 75;
 /// `F_SETOWN_EX`, where the description is: `a1` = fd, `a2` = `F_OWNER_*`, `a3` = a number of the fabric, or 0. May return [`REMOTE_ANEW`].
 pub const OP_SET_OWNER: u64 = 67;
 /// `F_GETOWN_EX`: `a1` = fd, `a2` and `a3` = what the host says of it. Returns `F_OWNER_*` in the upper half and the fabric's number in the
@@ -400,6 +410,8 @@ pub const START_HIGH_FDS: u32 = 1 << 6;
 /// In [`StartInfo::flags`]: the exec was made here to end other threads. Before the program is loaded the shim asks for it once
 /// more ([`OP_EXEC`]); if that is answered it stays, and gives the ticket back ([`OP_EXEC_FAILED`]).
 pub const START_UNPLACED: u32 = 1 << 7;
+/// In [`StartInfo::flags`]: the node has a baseline, so that every `cpuid` is to be answered by [its table](crate::cpuid).
+pub const START_BASELINE: u32 = 1 << 8;
 
 /// Children leave no zombies: SIGCHLD is ignored or has `SA_NOCLDWAIT`.
 pub const CHILDREN_REAPED: u64 = 1 << 0;

@@ -106,6 +106,9 @@ pub const PARK_TILES: u32 = 1 << 5;
 /// The process has contexts of io_setup(2): see [`SCRIPT_AWAIT_REQUESTS`].
 pub const PARK_AIO: u32 = 1 << 6;
 
+/// The process has seen no more of any processor than its node's baseline.
+pub const PARK_BASELINE: u32 = 1 << 7;
+
 /// Words of a mask of NUMA nodes: no kernel has more nodes than they have bits.
 pub const NUMA_MASK_WORDS: usize = 16;
 /// `maxnode` of such a mask (mbind(2)): kernels take one bit less than they are told.
@@ -128,7 +131,7 @@ pub struct ScriptHeader {
     pub finished: u32,
     /// At the target: the process's slot in that node's arena. Not read at the source.
     pub slot: u32,
-    /// At the target, for [`SCRIPT_RESUME`]: [`HAS_CONNECTIONS`].
+    /// At the target, for [`SCRIPT_RESUME`]: [`HAS_CONNECTIONS`], [`KEEPS_BASELINE`].
     pub flags: u32,
     /// Reserved, 0.
     pub reserved: u32,
@@ -138,6 +141,8 @@ pub struct ScriptHeader {
 
 /// Sockets of the process bring the bytes of connections that live at other nodes, which have their names and options.
 pub const HAS_CONNECTIONS: u32 = 1 << 0;
+/// [`PARK_BASELINE`] holds at this node, too.
+pub const KEEPS_BASELINE: u32 = 1 << 1;
 
 /// One call of a script.
 #[repr(C)]

@@ -359,11 +359,15 @@ Examples:
   dunix nodes              state, CPUs, load, memory and traffic of every node
   dunix nodes --watch=1
   dunix nodes --absent     which have ended, crashed or were cut off, and when
+  dunix nodes --baseline   what all of their processors can do
   dunix nodes --json")]
 pub struct NodesArgs {
     /// List those that have gone since the answering node has started, and have not come back
     #[arg(long)]
     pub absent: bool,
+    /// Print what the processors of all nodes have in common, as --baseline of dunix-node(1) takes it
+    #[arg(long, conflicts_with_all = ["absent", "json", "watch"])]
+    pub baseline: bool,
     #[command(flatten)]
     pub list: ListArgs,
 }

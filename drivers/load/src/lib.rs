@@ -22,7 +22,7 @@ mod window;
 
 pub use dunix_placement::{ChildDid, NodeLoad, Reason, Role, Wish};
 pub use memory::{Memory, MemoryLimit};
-pub use place::{Placed, Program, Reserved};
+pub use place::{Placed, Program, Reserved, Seen};
 pub use sample::SampleConfig;
 pub use underway::Underway;
 
@@ -64,6 +64,8 @@ struct Shared {
     mesh: Mesh,
     weights: Weights,
     processor: Processor,
+    /// What those need of one who are within this node's baseline.
+    baseline: Processor,
     state: Mutex<State>,
     /// Held while peers are asked for a child.
     child_turn: tokio::sync::Mutex<()>,
@@ -73,8 +75,8 @@ struct State {
     sampler: Sampler,
     serving: Serving,
     window: Window,
-    /// Whether a peer's processors can go on with what has run here. It tells them when it is [open](Load::open).
-    fits: BTreeMap<NodeId, bool>,
+    /// The most that a program may have seen here for a peer to go on with it. That tells its processors when it is [open](Load::open).
+    fits: BTreeMap<NodeId, Seen>,
     reservations: Reservations,
     departures: Departures,
     turns: Turns,
@@ -97,6 +99,7 @@ impl Load {
     #[must_use]
     pub fn start(mesh: Mesh, config: SampleConfig) -> Load {
         let (weights, processor) = (Weights::DEFAULT, config.processor);
+        let baseline = config.baseline.map_or(processor, |baseline| baseline.needs(&processor));
         let state = State {
             sampler: Sampler::new(config),
             serving: Serving::default(),
@@ -115,7 +118,7 @@ impl Load {
             is_open: false,
         };
         let (state, child_turn) = (Mutex::new(state), tokio::sync::Mutex::new(()));
-        let shared = Arc::new(Shared { mesh, weights, processor, state, child_turn });
+        let shared = Arc::new(Shared { mesh, weights, processor, baseline, state, child_turn });
         let handler = LoadHandler { shared: Arc::downgrade(&shared) };
         shared.mesh.register(Topic::Load, Arc::new(handler));
         tokio::spawn(exchange(Arc::downgrade(&shared)));
@@ -126,6 +129,12 @@ impl Load {
     #[must_use]
     pub fn own(&self) -> LoadEntry {
         self.shared.own_entry()
+    }
+
+    /// Returns what this node's processors can do.
+    #[must_use]
+    pub fn processor(&self) -> Processor {
+        self.shared.processor
     }
 
     /// Says that this node has all that programs need. Until then no peer places any here.
@@ -197,7 +206,11 @@ impl Shared {
             }
             LoadMessage::Release(reservation) => state.reservations.release(reservation),
             LoadMessage::Processor(theirs) => {
-                let fits = theirs.lacks(&self.processor).is_none();
+                let fits = match [&self.processor, &self.baseline].map(|it| theirs.lacks(it)) {
+                    [None, _] => Seen::All,
+                    [_, None] => Seen::Baseline,
+                    _ => Seen::Nothing,
+                };
                 if state.fits.insert(from, fits).is_none() {
                     drop(state);
                     // It may not have listened yet when it came.
@@ -292,7 +305,7 @@ impl State {
         let executes = asker.and_then(|asker| asker.host_pid);
         let stays = |host_pid| !self.departures.has(host_pid) && Some(host_pid) != executes;
         let (running, young) = self.sampler.runnable(stays);
-        let is_child = asker.is_some_and(|asker| asker.has_begun);
+        let is_child = asker.is_some_and(|asker| asker.has_begun());
         let young = young.saturating_sub(is_child.into()).saturating_add(self.unseen);
         let parent = asker.and_then(|asker| asker.parent_host_pid).filter(|parent| stays(*parent));
         let is_parent_counted = || self.sampler.runnable(|pid| Some(pid) == parent) != (0, 0);

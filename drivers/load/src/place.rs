@@ -38,10 +38,35 @@ pub struct Program<'a> {
     pub files: Option<NodeId>,
     /// The nodes where its streams lead.
     pub partners: &'a [NodeId],
-    /// It may have asked what its processor can do.
-    pub has_begun: bool,
+    pub seen: Seen,
     /// The memory that would go with it, MiB.
     pub memory_mib: u32,
+}
+
+/// What a program may have seen of its processor, and chosen its code by.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub enum Seen {
+    /// It has not begun.
+    #[default]
+    Nothing,
+    /// Its node's baseline.
+    Baseline,
+    All,
+}
+
+impl Seen {
+    /// Of one that runs.
+    #[must_use]
+    pub fn by_running(is_within_baseline: bool) -> Seen {
+        if is_within_baseline { Seen::Baseline } else { Seen::All }
+    }
+}
+
+impl Program<'_> {
+    #[must_use]
+    pub fn has_begun(&self) -> bool {
+        self.seen != Seen::Nothing
+    }
 }
 
 /// Where a program is to run, and why.
@@ -165,7 +190,7 @@ impl Load {
                 // Two peers are probed for who leaves, so that in a fan-out all are heard often. No other follows a step soon.
                 if node == input.own && program.role != Role::Step {
                     self.shared.ask_some(&peers);
-                } else if program.has_begun {
+                } else if program.has_begun() {
                     let fresh = known.iter().filter(|entry| entry.age_ms <= FRESH_MS);
                     let mut is_fresh = is_among(fresh.map(|entry| entry.node));
                     let is_unheard = |peer: &NodeId| *peer != node && !is_fresh(peer);
@@ -190,8 +215,9 @@ impl Load {
         &self,
         programs: u32,
         memory_mib: u32,
+        seen: Seen,
     ) -> Option<(Placed, Option<Reserved>)> {
-        let peers = self.peers(&computing(memory_mib));
+        let peers = self.peers(&Program { seen, ..computing(memory_mib) });
         let input = self.input_of_relief(&peers, programs, memory_mib);
         let Placement::Ask(mut asked) = place(&input) else { return None };
         let known = self.known_loads(&peers);
@@ -268,7 +294,7 @@ impl Load {
     fn peers(&self, program: &Program<'_>) -> Vec<NodeId> {
         let mut peers = self.shared.mesh.peer_nodes();
         let state = self.shared.lock();
-        let fit = state.fits.iter().filter(|(_, fits)| **fits || !program.has_begun);
+        let fit = state.fits.iter().filter(|(_, fits)| **fits >= program.seen);
         peers.retain(is_among(fit.map(|(node, _)| *node)));
         let mut is_draining = is_among(state.window.draining());
         peers.retain(|node| !is_draining(node));
@@ -383,7 +409,7 @@ fn is_among(nodes: impl Iterator<Item = NodeId>) -> impl FnMut(&NodeId) -> bool 
 
 /// What balancing moves waits for no file or stream; and the CPUs of all nodes are to be used, also by who gives way.
 fn computing(memory_mib: u32) -> Program<'static> {
-    Program { is_nice: true, has_begun: true, memory_mib, ..Program::default() }
+    Program { is_nice: true, seen: Seen::Baseline, memory_mib, ..Program::default() }
 }
 
 fn node_load(entry: &LoadEntry) -> NodeLoad {

@@ -4,7 +4,7 @@
 mod support;
 
 use dunix_ids::NodeId;
-use dunix_load::{Load, Program, Reason, Role, SampleConfig, Wish};
+use dunix_load::{Load, Program, Reason, Role, SampleConfig, Seen, Wish};
 use dunix_transport::{Mesh, keys};
 use dunix_wire::{Topic, load::Probe};
 use std::{fs, path::PathBuf, time::Duration};
@@ -90,11 +90,28 @@ async fn what_has_begun_is_not_sent_to_a_lesser_processor() {
     let (loads, runtimes) = start(&segment, samples).await;
     let load = &loads[0].1;
     let new = load.confirm(NodeId(2), &Program::default()).await.0.node;
-    let begun = Program { has_begun: true, ..Program::default() };
+    let begun = Program { seen: Seen::All, ..Program::default() };
     let child = load.confirm_child(7, &begun, false).await.0.node;
-    let balanced = load.relieve(1, 1).await.map(|(placed, _)| placed.node);
+    let balanced = load.relieve(1, 1, Seen::All).await.map(|(placed, _)| placed.node);
     runtimes.into_iter().for_each(Runtime::shutdown_background);
     assert_eq!((new, child, balanced), (NodeId(2), NodeId(3), Some(NodeId(3))));
+}
+
+#[tokio::test]
+async fn what_has_seen_only_a_baseline_goes_to_a_lesser_processor() {
+    let segment = Segment::new(3);
+    let processes = [("full", 9), ("older", 0), ("alike", 3)];
+    let processes = processes.map(|(name, running)| Processes::new(name, running));
+    let mut samples = processes.each_ref().map(Processes::config);
+    (samples[0].processor.features, samples[2].processor.features) = (1, 1);
+    samples[0].baseline = "x86-64".parse().ok();
+    let (loads, runtimes) = start(&segment, samples).await;
+    let mut went = Vec::new();
+    for seen in [Seen::Baseline, Seen::All] {
+        went.push(loads[0].1.relieve(1, 1, seen).await.map(|(placed, _)| placed.node));
+    }
+    runtimes.into_iter().for_each(Runtime::shutdown_background);
+    assert_eq!(went, [Some(NodeId(2)), Some(NodeId(3))]);
 }
 
 #[tokio::test]
@@ -116,10 +133,10 @@ async fn small_differences_are_left_to_new_programs() {
     let released =
         || until("released", || least.own().runnable_centi + cold.own().runnable_centi == 300);
 
-    assert!(busy.relieve(1, 0).await.is_some());
+    assert!(busy.relieve(1, 0, Seen::All).await.is_some());
     released().await;
     busy.program_ran(7, b"/bin/long", Duration::from_secs(1), None);
-    assert!(busy.relieve(1, 0).await.is_none(), "programs come and go");
+    assert!(busy.relieve(1, 0, Seen::All).await.is_none(), "programs come and go");
     released().await;
 
     let [step, other, job] =
@@ -155,7 +172,7 @@ async fn a_crowd_is_shared_out_without_a_question_for_each() {
     let hopes = [load.knows_relief(), loads[1].1.knows_relief()];
     let (mut underway, mut asked) = (Vec::new(), 0);
     for host_pid in 1_000_001..=1_000_012 {
-        let (placed, reserved) = load.relieve(1, 0).await.expect("both are better");
+        let (placed, reserved) = load.relieve(1, 0, Seen::All).await.expect("both are better");
         asked += u32::from(reserved.is_some());
         underway.push((placed.node, load.departs(host_pid, placed.node, reserved)));
     }
@@ -178,7 +195,7 @@ async fn who_has_room_knows_no_relief_and_who_lacks_memory_asks() {
     assert!(!loads[0].1.knows_relief());
     // The second time its news is recent.
     for _ in 0..2 {
-        assert!(matches!(loads[2].1.relieve(1, 200).await, Some((_, Some(_)))));
+        assert!(matches!(loads[2].1.relieve(1, 200, Seen::All).await, Some((_, Some(_)))));
     }
     runtimes.into_iter().for_each(Runtime::shutdown_background);
 }
@@ -253,7 +270,7 @@ async fn programs_leave_a_busy_node_for_an_idle_one() {
     for _ in 0..3 {
         mesh.call(NodeId(3), Topic::Load, Probe.encode(), PATIENCE).await.expect("answered");
     }
-    assert!(loads[2].1.relieve(1, 0).await.is_none());
+    assert!(loads[2].1.relieve(1, 0, Seen::All).await.is_none());
     drop(children);
     until("their places given back", || loads[1].1.own().runnable_centi == 0).await;
 

@@ -320,8 +320,13 @@ impl Balance {
             return Sent::Stays;
         };
         let memory_mib = all.iter().fold(0_u32, |sum, one| sum.saturating_add(one.resident_mib));
-        let relief = node.policy.relieve(host_pid, programs, memory_mib).await;
-        let Some(Relief { to, departure, why }) = relief else { return Sent::Nowhere };
+        let is_within = all.iter().all(|one| node.is_within_baseline(one.pid));
+        let relief = node.policy.relieve(host_pid, programs, memory_mib, is_within).await;
+        let Some(Relief { to, departure, why }) = relief else {
+            // The next one may have more nodes to choose from.
+            let is_choosy = node.baseline.is_some() && !is_within && node.policy.knows_relief();
+            return if is_choosy { Sent::Stays } else { Sent::Nowhere };
+        };
         node.explain_move(pid, to, doing, &why);
         self.leaving.insert(pid);
         self.moves.spawn(leave(node, pid, to, Some(departure)));

@@ -150,7 +150,16 @@ impl Node {
         let question = self.look(|state| {
             let local = state.locals.get(&pid).filter(|_| !state.is_gathered(pid))?;
             let (program, wish) = (local.exe_path.clone(), local.wish);
-            let question = ChildQuestion { pid, host_pid, program, wish, priority, is_working };
+            let is_within_baseline = local.is_within_baseline;
+            let question = ChildQuestion {
+                pid,
+                host_pid,
+                program,
+                wish,
+                priority,
+                is_working,
+                is_within_baseline,
+            };
             // Nothing is copied from a process that lacks pages itself.
             (!local.lacks_pages()).then_some(question)
         })?;

@@ -13,7 +13,7 @@ use dunix_linux::Errno;
 use dunix_linux::description_locks::{LockAct, PartLock};
 use dunix_placement::{ChildDid, NodeLoad};
 use dunix_transport::Mesh;
-use dunix_wire::processes::processor::Processor;
+use dunix_wire::processes::processor::{Baseline, Processor};
 use dunix_wire::processes::{SharedName, resident::HeldLock};
 use rustix::fs::OFlags;
 use std::any::Any;
@@ -39,6 +39,8 @@ pub struct ProcessesConfig {
     pub store: Option<Arc<dyn Store>>,
     /// What this node's processors can do.
     pub processor: Processor,
+    /// What programs are shown of that; `None`: all.
+    pub baseline: Option<Baseline>,
     /// The way to the other nodes; `None`: this node is alone.
     pub mesh: Option<Mesh>,
     /// The daemon's end of the socket to the keeper.
@@ -122,12 +124,13 @@ pub trait Policy: Send + Sync + 'static {
         true
     }
     /// Looks for a node that would do better by so many of the programs that run here, which hold so much memory, and holds
-    /// a place there. `host_pid`: the one that the others go with.
+    /// a place there. `host_pid`: the one that the others go with; `is_within_baseline`: as in [`ChildQuestion`], of all of them.
     fn relieve(
         &self,
         _host_pid: u32,
         _programs: u32,
         _memory_mib: u32,
+        _is_within_baseline: bool,
     ) -> Boxed<'_, Option<Relief>> {
         Box::pin(std::future::ready(None))
     }
@@ -207,6 +210,8 @@ pub struct ChildQuestion {
     pub priority: Priority,
     /// It has computed for a while; otherwise it is just made and has run nothing.
     pub is_working: bool,
+    /// It has seen no more of its processor than the node's baseline.
+    pub is_within_baseline: bool,
 }
 
 /// What a process asks for. Its children and later programs inherit that, until an exec has `DUNIX_PLACE` in its environment.

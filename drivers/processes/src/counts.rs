@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, PoisonError};
 
 /// The doorbell's operations, and what they are called in counts.
-const OPERATIONS: [(u64, &str); 71] = [
+const OPERATIONS: [(u64, &str); 73] = [
     (OP_START, "start"),
     (OP_FORK_PREPARE, "fork_prepare"),
     (OP_FORK_DONE, "fork_done"),
@@ -80,6 +80,8 @@ const OPERATIONS: [(u64, &str); 71] = [
     (OP_HALF_CLOSE, "half_close"),
     (OP_ENDING, "ending"),
     (OP_SCRIPT_CHILD, "script_child"),
+    (OP_CPUID_SITES, "cpuid_sites"),
+    (OP_LEAVE_BASELINE, "leave_baseline"),
 ];
 /// What an operation without a name is counted as: a guest may ask anything.
 const OTHER: &str = "other";

@@ -17,7 +17,7 @@ use crate::remote::{Dismissal, IpcUse, RemoteTable};
 use dunix_guest_abi::doorbell::RecordFdList;
 use dunix_ids::{NodeId, Pid};
 use dunix_keeper::protocol::{self, Resolved, SetUpFailure, SetUpStep, SpawnFds, SpawnSpec};
-use dunix_linux::{Errno, scm};
+use dunix_linux::Errno;
 use dunix_migration::Input;
 use dunix_proc_table::HostTarget;
 use dunix_wire::processes::{ExitStatus, ProcessRecord, Rusage, StartStep};
@@ -124,7 +124,7 @@ impl Node {
     /// Starts a process and waits until it is committed or has failed.
     pub(crate) async fn launch(self: &Arc<Node>, launch: Launch) -> Result<(), LaunchError> {
         let host = |errno: Errno| LaunchError::Keeper(errno.to_string());
-        let (daemon_end, guest_end) = scm::packet_pair().map_err(host)?;
+        let (daemon_end, guest_end) = self.boot_socket().map_err(host)?;
         let (done, outcome) = oneshot::channel();
         let Launch {
             pid,
@@ -466,6 +466,7 @@ impl State {
                 exe_path,
                 wish: launching.wish,
                 is_young: false,
+                is_within_baseline: false,
                 settled: Settled { is_pinned: launching.is_pinned, ..Settled::now() },
                 placed: launching.placed.clone(),
                 leaves_for: None,

@@ -16,6 +16,7 @@
 mod access;
 mod apart;
 mod balance;
+mod baseline;
 mod call;
 mod children;
 mod config;
@@ -107,6 +108,7 @@ impl Processes {
             table.grant_within(blocks);
         }
         let arena = slots::SlotArena::new(config.node, config.shim)?;
+        arena.tell_processor(config.baseline)?;
         for (own, shown) in &config.devices {
             arena.share_device(*own, *shown)?;
         }

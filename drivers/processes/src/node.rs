@@ -39,7 +39,7 @@ use dunix_limits::Room;
 use dunix_linux::capabilities::is_lent;
 use dunix_proc_table::{Effect, HostTarget, KillTarget, ProcTable, Token};
 use dunix_transport::Mesh;
-use dunix_wire::processes::processor::Processor;
+use dunix_wire::processes::processor::{Baseline, Processor};
 use dunix_wire::processes::resident::Privileges;
 use dunix_wire::processes::{Answer, Credentials, Errno, ExitStatus, MoveId, Rusage};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -74,6 +74,8 @@ pub(crate) struct Node {
     pub(crate) ids_base: u32,
     pub(crate) policy: Arc<dyn Policy>,
     pub(crate) processor: Processor,
+    pub(crate) baseline: Option<Baseline>,
+    pub(crate) sites: crate::baseline::Sites,
     pub(crate) nursery: Nursery,
     pub(crate) brief_children: crate::ops::BriefChildren,
     pub(crate) fan_out: FanOut,
@@ -243,6 +245,8 @@ pub(crate) struct Local {
     pub(crate) wish: PlaceWish,
     /// It was made here by fork(2), has executed nothing since and been asked nowhere.
     pub(crate) is_young: bool,
+    /// As far as it has told, it has seen no more of its processor than the [baseline](crate::baseline).
+    pub(crate) is_within_baseline: bool,
     /// Since when it runs here, and how firmly.
     pub(crate) settled: Settled,
     /// Why it runs here, for people.
@@ -396,6 +400,8 @@ impl Node {
             ids_base: config.ids_base,
             policy: config.policy,
             processor: config.processor,
+            baseline: config.baseline,
+            sites: Default::default(),
             nursery: Nursery::default(),
             fan_out: FanOut::new(),
             tables: Default::default(),

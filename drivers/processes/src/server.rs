@@ -357,7 +357,8 @@ impl Server {
         let launch = *launch;
         let mut body = vec![0; BOOT_BYTES_MAX];
         let (length, fds) = match scm::receive(socket.as_fd(), &mut body, false) {
-            Err(Errno::AGAIN) => return,
+            // Who has not read what waited for him is said to have reset it, once, before his last words.
+            Err(Errno::AGAIN | Errno::CONNRESET) => return,
             Ok(message) => message,
             Err(_) => (0, Vec::new()),
         };

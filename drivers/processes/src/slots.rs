@@ -8,7 +8,9 @@ use dunix_guest_abi::renumbering::{Full, Renumbering};
 use dunix_ids::{Ino, NodeId, Pid, VolumeId};
 use dunix_keeper::protocol::Meant;
 use dunix_linux::arena::Arena;
+use dunix_linux::signal_frame;
 use dunix_linux::{Errno, Result};
+use dunix_wire::processes::processor::Baseline;
 use rustix::fs::Stat;
 use rustix::thread::futex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -72,23 +74,28 @@ impl SlotArena {
         if let Err(error) = arena.0.keep_resident(shim.len()) {
             tracing::debug!(%error, "the shim may be paged out");
         }
-        arena.answer_cpuid();
         arena.0.facts.node.store(node.0, Ordering::Relaxed);
         // What a process remembers of no epoch is nothing.
         arena.recall_locks();
         Ok(arena)
     }
 
-    fn answer_cpuid(&self) {
+    /// Publishes what programs are shown of the processor, and how this kernel saves its registers.
+    pub(crate) fn tell_processor(&self, baseline: Option<Baseline>) -> Result<()> {
+        for (word, mark) in self.0.facts.frame_layout.iter().zip(signal_frame::marks()?) {
+            word.store(mark, Ordering::Relaxed);
+        }
         for (answer, (leaf, subleaf)) in self.0.facts.answers.iter().zip(cpuid::questions()) {
             let (mask, subleaf) = subleaf.map_or((0, 0), |subleaf| (u32::MAX, subleaf));
             let question =
                 [(&answer.leaf, leaf), (&answer.subleaf_mask, mask), (&answer.subleaf, subleaf)];
-            let registers = answer.registers.iter().zip(dunix_linux::cpuid(leaf, subleaf));
-            registers
-                .chain(question)
-                .for_each(|(word, value)| word.store(value, Ordering::Relaxed));
+            let own = dunix_linux::cpuid(leaf, subleaf);
+            let shown = baseline.map_or(own, |baseline| baseline.answer((leaf, subleaf), own));
+            for (word, value) in answer.registers.iter().zip(shown).chain(question) {
+                word.store(value, Ordering::Relaxed);
+            }
         }
+        Ok(())
     }
 
     /// Whatever was granted for flock(2) is to be asked for again.

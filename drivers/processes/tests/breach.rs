@@ -7,13 +7,12 @@ mod fabric;
 mod harness;
 
 use dunix_ids::NodeId;
-use dunix_processes::{Policy, StayHere};
-use dunix_wire::{Topic, processes::processor::Processor};
-use std::sync::Arc;
+use dunix_processes::StayHere;
+use dunix_wire::Topic;
 use std::time::Duration;
 
 fn main() {
-    let nature = |_| (Arc::new(StayHere) as Arc<dyn Policy>, Processor::default());
+    let nature = |_| harness::Nature::with(StayHere);
     fabric::with_nodes(3, nature, async |places| {
         let [founder, offender, other] = places else { panic!("three") };
         let are_linked = || places.iter().all(|place| place.mesh.peers().len() == 2);

@@ -14,7 +14,6 @@ use fabric::Place;
 use std::io::{BufRead, BufReader, Write};
 use std::path::PathBuf;
 use std::process::Command;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// The first three stay; each of the others dies in one of the trials.
@@ -24,7 +23,7 @@ const LASTING: usize = 3;
 const PATIENCE: Duration = Duration::from_secs(60);
 
 fn main() {
-    fabric::with_nodes(NODES, |_| (Arc::new(StayHere), Default::default()), everything);
+    fabric::with_nodes(NODES, |_| harness::Nature::with(StayHere), everything);
 }
 
 async fn everything(places: &[Place]) {

@@ -19,7 +19,6 @@ use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::path::PathBuf;
 use std::process::Command;
-use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -27,16 +26,16 @@ fn main() {
     // The third one is there for a majority when the first dies.
     fabric::with_nodes(
         4,
-        // The last one's processors have a feature more.
-        |node| {
-            (
-                Arc::new(StayHere),
-                Processor { features: (node.0 == 4).into(), ..Processor::default() },
-            )
+        // The last one's processors have a feature more, which is not in the baseline of the last two.
+        |node| harness::Nature {
+            processor: Processor { features: (node.0 == 4).into(), ..Processor::default() },
+            baseline: (node.0 >= 3).then(|| "x86-64".parse().unwrap()),
+            ..harness::Nature::with(StayHere)
         },
         async |places| {
             everything([&places[0].processes, &places[1].processes]).await;
             programs_go_to_no_lesser_processor(&places[0].processes, &places[3].processes).await;
+            they_do_within_a_baseline([0, 2, 3].map(|at| &places[at].processes)).await;
             // Without its founder a node would end what it runs, pages or not.
             lost_pages_kill(&places[1], &places[2]).await;
         },
@@ -311,6 +310,28 @@ async fn programs_go_to_no_lesser_processor(lesser: &Processes, better: &Process
     drop(guest.say);
     assert_eq!(guest.end.await.unwrap().status, ExitStatus::Exited(0));
     println!("ok: processors");
+}
+
+/// Until it has been where it could see more, or has code of its own making.
+async fn they_do_within_a_baseline([without, lesser, better]: [&Processes; 3]) {
+    let refusal = Some(Refusal::ProcessorDiffers { what: "sse3".into() });
+    let mut guest = Guest::start(better, &["/bin/cat"]).await;
+    guest.expect("here", "here").await;
+    moves(guest.pid, [better, lesser], 4).await;
+    moves(guest.pid, [better, without], 2).await;
+    assert_eq!(better.rehearse_move(guest.pid, lesser).await.err(), refusal);
+    let program = "import mmap\nprint(input(), flush=True)\nmmap.mmap(-1, 1, mmap.MAP_PRIVATE, int(input()))\nprint('made', flush=True)\ninput()";
+    let mut maker = Guest::start(better, &["/usr/bin/python3", "-c", program]).await;
+    maker.expect("here", "here").await;
+    moves(maker.pid, [better, lesser], 2).await;
+    maker.expect("5", "made").await;
+    assert_eq!(better.rehearse_move(maker.pid, lesser).await.err(), refusal);
+    for mut one in [guest, maker] {
+        one.say.write_all(b"\n").unwrap();
+        drop(one.say);
+        assert_eq!(one.end.await.unwrap().status, ExitStatus::Exited(0));
+    }
+    println!("ok: baseline");
 }
 
 /// Thousands of signals wait, and timers whose signals are blocked: all go along, or none.

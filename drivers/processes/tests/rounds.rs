@@ -8,9 +8,9 @@ mod harness;
 
 use dunix_ids::NodeId;
 use dunix_processes::{Boxed, Decision, NodeLoad, PlaceQuestion, Policy, Relief, StayHere};
-use dunix_wire::processes::processor::Processor;
+use harness::Nature;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Mutex, OnceLock};
 
 static ROUNDS: AtomicUsize = AtomicUsize::new(0);
 /// The host PIDs of those who were sent away.
@@ -40,17 +40,23 @@ impl Policy for Crowded {
         Some(NodeLoad { runnable_centi: 200, cpus_centi: 100, ..roomy })
     }
 
-    fn relieve(&self, host_pid: u32, _programs: u32, _mib: u32) -> Boxed<'_, Option<Relief>> {
+    fn relieve(
+        &self,
+        host_pid: u32,
+        _programs: u32,
+        _mib: u32,
+        _is_within: bool,
+    ) -> Boxed<'_, Option<Relief>> {
         SENT.lock().unwrap().push(host_pid);
         let relief = Relief { to: NodeId(9), departure: Box::new(Delay), why: String::new() };
         Box::pin(std::future::ready(Some(relief)))
     }
 }
 
-fn nature(node: NodeId) -> (Arc<dyn Policy>, Processor) {
+fn nature(node: NodeId) -> Nature {
     match node {
-        NodeId(1) => (Arc::new(Crowded), Processor::default()),
-        _ => (Arc::new(StayHere), Processor::default()),
+        NodeId(1) => Nature::with(Crowded),
+        _ => Nature::with(StayHere),
     }
 }
 

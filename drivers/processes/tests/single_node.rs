@@ -7,7 +7,6 @@ mod harness;
 
 use dunix_processes::{KillTarget, Processes, StayHere};
 use dunix_wire::processes::ExitStatus;
-use std::sync::Arc;
 
 /// A shell script, its output, its exit status.
 const SCRIPTS: [(&str, &str, u8); 12] = [
@@ -34,7 +33,7 @@ fn main() {
     let keeper = harness::fork_keeper();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
-        let node = harness::start(1, keeper, None, (Arc::new(StayHere), Default::default())).await;
+        let node = harness::start(1, keeper, None, harness::Nature::with(StayHere)).await;
         scripts(&node).await;
         python(&node).await;
         job_control(&node).await;

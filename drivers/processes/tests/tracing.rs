@@ -7,7 +7,6 @@ use dunix_processes::StayHere;
 use dunix_wire::processes::ExitStatus;
 use std::path::PathBuf;
 use std::process::Command;
-use std::sync::Arc;
 
 /// How often the program runs: its children are attached to whether or not they have run yet.
 const RUNS: usize = 5;
@@ -25,7 +24,7 @@ fn main() {
     let expected = String::from_utf8(natively.stdout).unwrap();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
-        let node = harness::start(1, keeper, None, (Arc::new(StayHere), Default::default())).await;
+        let node = harness::start(1, keeper, None, harness::Nature::with(StayHere)).await;
         for _ in 0..RUNS {
             let done = harness::run(&node, &[program.to_str().unwrap()], "").await;
             assert_eq!(done.output, expected);

@@ -101,7 +101,10 @@ fn main() {
     };
     fabric::with_nodes(
         2,
-        |node| (policy(node), Default::default()),
+        |node| harness::Nature {
+            policy: policy(node),
+            ..harness::Nature::with(dunix_processes::StayHere)
+        },
         async |places| {
             everything(&places[0].processes, &places[1].processes).await;
             a_lost_node_kills_what_ran_on_it(&places[0].processes, &places[1]).await;

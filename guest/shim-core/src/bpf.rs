@@ -38,6 +38,8 @@ pub const PROGRAM_MAX: usize = 1024;
 pub enum Bell {
     /// A notification to the daemon.
     Notify,
+    /// The same at a node with a baseline, where the shim is to see all that is made executable, too.
+    NotifyWithBaseline,
     /// There is no daemon: `EOPNOTSUPP` (an unfiltered kernel would say `ENOSYS`).
     Solo,
 }
@@ -86,6 +88,8 @@ const fn ret_errno(errno: Errno) -> u32 {
 const MMAP_FLAGS: u32 = 3;
 const MAP_SHARED: u32 = 1;
 const MAP_ANONYMOUS: u32 = 0x20;
+const PROT_WRITE: u32 = 2;
+const PROT_EXEC: u32 = 4;
 /// Of socket(2): vsock(7).
 const AF_VSOCK: u32 = 40;
 /// Of arch_prctl(2).
@@ -179,6 +183,7 @@ pub const INSTRUCTIONS_MAX: usize = 4096;
 pub struct Program {
     code: [Instruction; PROGRAM_MAX],
     len: usize,
+    traps_text: bool,
 }
 
 /// A run of numbers of the same class, up to the next run's start.
@@ -219,7 +224,9 @@ impl Program {
     /// Assembles the filter.
     #[must_use]
     pub fn filter(bell: Bell) -> Program {
-        let mut program = Program { code: [Instruction::default(); PROGRAM_MAX], len: 0 };
+        let traps_text = bell == Bell::NotifyWithBaseline;
+        let mut program =
+            Program { code: [Instruction::default(); PROGRAM_MAX], len: 0, traps_text };
         program.check_architecture();
         program.doorbell(bell);
         let fixups = program.len;
@@ -307,7 +314,7 @@ impl Program {
     fn doorbell(&mut self, bell: Bell) {
         self.emit(EQUAL, 0, 6, low(doorbell::NR));
         self.give_the_shim(match bell {
-            Bell::Notify => RET_NOTIFY,
+            Bell::Notify | Bell::NotifyWithBaseline => RET_NOTIFY,
             Bell::Solo => ret_errno(Errno::EOPNOTSUPP),
         });
         self.give(ret_errno(Errno::ENOSYS));
@@ -323,6 +330,9 @@ impl Program {
     }
 
     fn decide(&mut self, class: Class) {
+        if self.traps_text && matches!(class, Class::Sharing | Class::Protecting) {
+            self.trap_protection(PROT_EXEC);
+        }
         match class {
             Class::Native => self.give(RET_ALLOW),
             Class::Trap => self.give(RET_TRAP),
@@ -379,12 +389,16 @@ impl Program {
     }
 
     fn protecting(&mut self) {
-        const PROT_WRITE: u32 = 2;
-        self.emit(LOAD, 0, 0, at_arg(2));
-        self.emit(AND, 0, 0, PROT_WRITE);
-        self.emit(EQUAL, 0, 1, PROT_WRITE);
-        self.give(RET_TRAP);
+        self.trap_protection(PROT_WRITE);
         self.mapping();
+    }
+
+    /// Goes on behind this unless memory is to get this right.
+    fn trap_protection(&mut self, bit: u32) {
+        self.emit(LOAD, 0, 0, at_arg(2));
+        self.emit(AND, 0, 0, bit);
+        self.emit(EQUAL, 0, 1, bit);
+        self.give(RET_TRAP);
     }
 
     fn remapping(&mut self) {

@@ -33,6 +33,7 @@ pub mod time;
 pub mod vdso;
 pub mod verdict;
 pub mod wait;
+pub mod xsave;
 
 pub use errno::Errno;
 pub use table::nr;

@@ -18,12 +18,12 @@ use crate::remote_fds::High;
 use crate::script::{self, Role};
 use crate::signal::{self, action};
 use crate::thread::Thread;
-use crate::{fast, filter, host, report};
+use crate::{baseline, fast, filter, host, report};
 use core::sync::atomic::Ordering;
 use dunix_guest_abi::doorbell::{OP_PARKED, OP_SCRIPT_CHILD, OP_SCRIPT_DONE, StartInfo};
 use dunix_guest_abi::layout::{ARRIVAL_END, ARRIVAL_STACKS};
 use dunix_guest_abi::moving::{
-    ARRIVAL_STACK_BYTES, HAS_CONNECTIONS, PARK_STRICT, ParkRecord, RESUME_PROCESS,
+    ARRIVAL_STACK_BYTES, HAS_CONNECTIONS, KEEPS_BASELINE, PARK_STRICT, ParkRecord, RESUME_PROCESS,
 };
 use dunix_guest_abi::settings;
 use dunix_shim_core::signal::SIGNAL_MAX;
@@ -153,6 +153,7 @@ fn restore_process(process: &Process, high: Option<&High>) -> Result<(), Errno> 
     if header.flags & HAS_CONNECTIONS != 0 {
         set_has_connections();
     }
+    baseline::arrive(header.flags & KEEPS_BASELINE != 0);
     process.grants.forget_all();
     fast::note_clock();
     filter::note_wide();

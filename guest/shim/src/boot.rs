@@ -20,14 +20,17 @@ use crate::process::{
 use crate::remote_fds::HIGH;
 use crate::stack::InitialStack;
 use crate::thread::Thread;
-use crate::{arrive, calls, doorbell, filter, host, load, report, rewrite, signal, stack};
+use crate::{
+    arrive, baseline, calls, doorbell, filter, host, load, report, rewrite, signal, stack,
+};
 use core::cell::UnsafeCell;
 use core::ffi::CStr;
 use core::sync::atomic::Ordering;
 use dunix_guest_abi::arena::{ARENA_AT, ARENA_BYTES};
 use dunix_guest_abi::doorbell::{
-    OP_START, PATH_BYTES, REMOTE_FD_WORDS, START_ARRIVAL, START_CONNECTIONS, START_EXECUTE,
-    START_HIGH_FDS, START_PROCESS_FILES, START_REWRITE, START_SIGNALS, START_UNPLACED, StartInfo,
+    OP_START, PATH_BYTES, REMOTE_FD_WORDS, START_ARRIVAL, START_BASELINE, START_CONNECTIONS,
+    START_EXECUTE, START_HIGH_FDS, START_PROCESS_FILES, START_REWRITE, START_SIGNALS,
+    START_UNPLACED, StartInfo,
 };
 use dunix_guest_abi::signal::MOVE_SIGNAL;
 use dunix_guest_abi::{ABI_VERSION, layout};
@@ -95,6 +98,10 @@ pub(crate) extern "C" fn boot(stack_pointer: *mut u64) -> ! {
     };
     thread.note_slot();
     initial.replace_vdso();
+    if started.is_some_and(|info| info.flags & START_BASELINE != 0) {
+        baseline::enter();
+        initial.keep_to_baseline();
+    }
     if is_rewriting {
         rewrite::start();
     }
@@ -160,13 +167,12 @@ fn start() -> Option<&'static StartInfo> {
     let mut answer = doorbell::ring(OP_START, question);
     if answer == Err(Errno::ENOSYS) {
         IS_FIRST.store(true, Ordering::Relaxed);
-        let has_daemon = filter::has_boot_socket();
-        let bell = if has_daemon { Bell::Notify } else { Bell::Solo };
+        let bell = filter::bell();
         match filter::install(bell) {
             Err(error) => {
                 report::fatal("cannot install the filter", "errno", u64::from(error.get()))
             }
-            Ok(_) if !has_daemon => return None,
+            Ok(_) if bell == Bell::Solo => return None,
             Ok(listener) => {
                 if let Err(error) = filter::send_listener(listener) {
                     report::fatal("cannot reach the daemon", "errno", u64::from(error.get()));

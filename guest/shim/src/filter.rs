@@ -24,13 +24,13 @@ struct Prog {
     filter: *const Instruction,
 }
 
-/// Installs the filter; with [`Bell::Notify`] returns the listener's descriptor.
+/// Installs the filter; with a daemon returns the listener's descriptor.
 ///
 /// # Errors
 /// What seccomp(2) reports.
 pub(crate) fn install(bell: Bell) -> Result<i32, Errno> {
     let program = Program::filter(bell);
-    let flags = if bell == Bell::Notify { FLAG_NEW_LISTENER | FLAG_WAIT_KILLABLE_RECV } else { 0 };
+    let flags = if bell == Bell::Solo { 0 } else { FLAG_NEW_LISTENER | FLAG_WAIT_KILLABLE_RECV };
     install_code(program.instructions(), flags)
 }
 
@@ -187,6 +187,19 @@ fn install_code(code: &[Instruction], flags: u64) -> Result<i32, Errno> {
         result = unsafe { host::call(nr::SECCOMP, args) };
     }
     result.map(host::int_arg)
+}
+
+/// Who is to answer the doorbell of a tree of processes that begins with this image.
+pub(crate) fn bell() -> Bell {
+    const MSG_DONTWAIT: u64 = 0x40;
+    if !has_boot_socket() {
+        return Bell::Solo;
+    }
+    let mut byte = 0_u8;
+    let args = [host::fd_arg(BOOT_FD), &raw mut byte as u64, 1, MSG_DONTWAIT, 0, 0];
+    // SAFETY: writes the byte only.
+    let has_baseline = unsafe { host::call(nr::RECVFROM, args) } == Ok(1);
+    if has_baseline { Bell::NotifyWithBaseline } else { Bell::Notify }
 }
 
 /// Whether the tree was started by a daemon: its socket waits at [`BOOT_FD`].

@@ -1,5 +1,6 @@
 //! Mapping programs and their interpreters, as the kernel would (`fs/binfmt_elf.c`).
 
+use crate::baseline::{self, Text};
 use crate::host;
 use crate::rewrite;
 use dunix_guest_abi::doorbell::PATH_BYTES;
@@ -142,6 +143,7 @@ pub(crate) fn program(fd: i32) -> Result<Program, Errno> {
     let (mut program, interpreter) = Headers::with(fd, read_start(fd, &mut room)?, |headers| {
         let random = Random::new();
         let bias = map(headers, Some(&random), 0)?;
+        hide_cpuid(headers, bias);
         let open = |path: &[u8]| host::openat(host::AT_FDCWD, path, host::O_CLOEXEC);
         Ok((describe(headers, bias, &random), headers.with_interpreter(open)?))
     })?;
@@ -170,7 +172,23 @@ fn linker(headers: &Headers<'_>) -> Result<(u64, u64), Errno> {
         // SAFETY: as the file says from now on.
         unsafe { host::mprotect(page, start + text.bytes_file - page, protection(text.flags)) }?;
     }
+    hide_cpuid(headers, bias);
     Ok((bias, bias.wrapping_add(headers.header.entry)))
+}
+
+/// Keeps what has been loaded within the node's baseline, if there is one.
+fn hide_cpuid(headers: &Headers<'_>, bias: u64) {
+    let is_code = |it: &Segment| it.kind == elf::PT_LOAD && it.flags & elf::PF_X != 0;
+    for code in headers.segments().take_while(|_| baseline::is_within()).filter(is_code) {
+        let before = code.address % PAGE;
+        baseline::hide(Text {
+            fd: headers.fd,
+            offset: code.offset - before,
+            start: bias.wrapping_add(code.address - before),
+            bytes: before + code.bytes_file,
+            protection: protection(code.flags),
+        });
+    }
 }
 
 /// Whether a segment is text that nobody writes to.

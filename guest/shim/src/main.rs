@@ -18,6 +18,7 @@
 
 mod arch;
 mod arrive;
+mod baseline;
 mod boot;
 mod calls;
 mod children;

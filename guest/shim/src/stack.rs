@@ -18,8 +18,10 @@ const AT_PHNUM: u64 = 5;
 const AT_BASE: u64 = 7;
 const AT_ENTRY: u64 = 9;
 const AT_SECURE: u64 = 23;
+const AT_HWCAP2: u64 = 26;
 const AT_EXECFN: u64 = 31;
 const AT_SYSINFO_EHDR: u64 = 33;
+const AT_MINSIGSTKSZ: u64 = 51;
 /// More entries than any kernel has.
 const AUXILIARY_MAX: usize = 64;
 
@@ -136,6 +138,21 @@ impl InitialStack {
         host::set_clock(targets[0]);
         for (entry, target) in VDSO_TARGETS.iter().zip(targets) {
             entry.store(target, Ordering::Relaxed);
+        }
+    }
+
+    /// Has the vector say what holds at every node with this one's baseline.
+    #[inline(never)]
+    pub(crate) fn keep_to_baseline(&self) {
+        /// Of a signal's frame with the registers of AVX-512.
+        const FRAME_BYTES: u64 = 3632;
+        /// `HWCAP2_FSGSBASE`, from the bit of leaf 7's ebx.
+        const FSGSBASE: u64 = 2;
+        let hardware = if crate::baseline::shown(7, 0)[1] & 1 == 0 { 0 } else { FSGSBASE };
+        // SAFETY: the entries' values.
+        unsafe {
+            self.auxiliary(AT_MINSIGSTKSZ).inspect(|at| at.write(at.read().max(FRAME_BYTES)));
+            self.auxiliary(AT_HWCAP2).inspect(|at| at.write(at.read() & hardware));
         }
     }
 

@@ -45,6 +45,7 @@ pub mod segments;
 pub mod served_mount;
 pub mod shortage;
 pub mod signal;
+pub mod signal_frame;
 pub mod signalfd;
 pub mod sock_diag;
 pub mod socket_options;

@@ -69,6 +69,8 @@ pub struct LabConfig {
     pub memory_per_node: Option<u64>,
     /// Places every exec round robin.
     pub spread: bool,
+    /// See [`NodeConfig::baseline`]; a member has its own.
+    pub baseline: Option<String>,
     /// Where the tree comes from.
     pub root: Root,
     /// Programs reach other machines, as those of this machine do.
@@ -99,6 +101,7 @@ impl LabConfig {
             cpus_per_node: None,
             memory_per_node: None,
             spread: false,
+            baseline: None,
             root: Root::Cow,
             outside: false,
             impairment: Impairment::default(),

@@ -24,6 +24,7 @@ pub(crate) fn node_configs(config: &LabConfig) -> Result<Vec<NodeConfig>, LabErr
     for node in &mut nodes {
         NODE_INTERFACE.clone_into(&mut node.interface);
         node.root = config.root;
+        node.baseline.clone_from(&config.baseline);
         node.trusted.clone_from(&config.trusted);
         (node.spread, node.outside) = (config.spread, config.outside);
         node.cpus = config.cpus();
@@ -50,6 +51,9 @@ pub struct FabricKeys {
     pub next: u32,
     /// Place every exec round robin over the nodes.
     pub spread: bool,
+    /// See [`NodeConfig::baseline`].
+    #[serde(default)]
+    pub baseline: Option<String>,
     /// See [`NodeConfig::peers`].
     #[serde(default)]
     pub peers: Vec<String>,
@@ -71,6 +75,7 @@ impl FabricKeys {
             fabric: fabric.to_owned(),
             next: AUTHORITY,
             spread: false,
+            baseline: None,
             peers: Vec::new(),
             clock_zero_s: None,
             ca_pem: ca.cert_pem,
@@ -119,6 +124,7 @@ impl FabricKeys {
             authority: NodeId(AUTHORITY),
             root: Root::Cow,
             spread: self.spread,
+            baseline: self.baseline.clone(),
             cpus: all_cpus(),
             memory: None,
             clock_zero_s: self.clock_zero_s,

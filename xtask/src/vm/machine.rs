@@ -29,12 +29,12 @@ pub(crate) struct Machine {
 }
 
 impl Machine {
-    /// Turns a machine on. The first one listens at the cable's socket, which the second needs.
+    /// Turns a machine on. The first one listens at the cable's socket, which the second needs. `processor`: as QEMU names it.
     pub(crate) fn start(
         image: &Image,
         initramfs: &Path,
         cable: &Path,
-        number: u32,
+        (number, processor): (u32, &str),
         folder: &Path,
     ) -> Result<Machine> {
         let console = folder.join(format!("console{number}"));
@@ -42,7 +42,7 @@ impl Machine {
         let complaints = folder.join(format!("qemu{number}"));
         let plug = format!("addr.type=unix,addr.path={}", cable.display());
         let process = Command::new("qemu-system-x86_64")
-            .args(["-accel", "tcg,thread=multi", "-cpu", "max", "-smp", "2", "-nographic"])
+            .args(["-accel", "tcg,thread=multi", "-cpu", processor, "-smp", "2", "-nographic"])
             .args(["-no-reboot", "-nodefaults", "-m", &MEMORY_MIB.to_string()])
             .arg("-kernel")
             .arg(&image.kernel)

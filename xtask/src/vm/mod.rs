@@ -1,12 +1,12 @@
-//! `cargo xtask test --vm`: a fabric of two machines with kernels of their own.
+//! `cargo xtask test --vm`: two fabrics, one after the other, each of two machines with kernels of their own.
 //!
 //! ```text
 //! image    kernel (Debian's cloud kernel), initramfs, disk with Debian: kept in target/vm
 //! machine  one QEMU process, its console
 //! ```
 //! Both machines boot from the same disk, whose changes are thrown away; a virtual cable joins them.
-//! What they do is in `xtask/vm/`: `init` (drivers, disk), `start` (`dunix node`), `checks` (on the
-//! first machine). The verdict is what the first machine's console says.
+//! What they do is in `xtask/vm/`: `init` (drivers, disk), `start` (`dunix node`), `checks` and `checks-unlike`
+//! (on the first machine). The verdict is what the first machine's console says.
 
 mod image;
 mod initramfs;
@@ -27,35 +27,64 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Machines of the fabric.
-const MACHINES: u32 = 2;
+/// Machines, and what is tried with them.
+struct Trial {
+    /// As QEMU names them.
+    processors: [&'static str; 2],
+    /// Of `dunix init`.
+    options: &'static [&'static str],
+    checks: &'static [u8],
+    /// So many must have been reported; fewer mean that the script did not get to its end.
+    checks_min: usize,
+}
+
+const TRIALS: [Trial; 2] = [
+    Trial {
+        processors: ["max", "max"],
+        options: &[],
+        checks: include_bytes!("../../vm/checks"),
+        checks_min: 12,
+    },
+    Trial {
+        processors: ["max", "Haswell-noTSX"],
+        options: &["--baseline=x86-64-v3,aes"],
+        checks: include_bytes!("../../vm/checks-unlike"),
+        checks_min: 10,
+    },
+];
+
 /// How long everything may take once the machines are on: emulation is slow.
 const DONE_WITHIN: Duration = Duration::from_mins(20);
 /// How often the console is looked at.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// Checks that must have been reported; fewer mean that the script did not get to its end.
-const CHECKS_MIN: usize = 12;
 
 /// Boots the machines and reports what the checks say.
 pub(crate) fn run() -> Result<()> {
     packages::ensure(&[MAKE, CC, QEMU, DEBOOTSTRAP, MKE2FS])?;
     let binaries = workspace::build(&["dunix"])?;
     let image = Image::prepare(&workspace::root().join("target/vm"))?;
+    TRIALS.iter().try_for_each(|trial| try_out(trial, &image, &binaries))
+}
+
+fn try_out(trial: &Trial, image: &Image, binaries: &Path) -> Result<()> {
     let scratch = source::Scratch::new("vm")?;
     let folder = scratch.path();
     let initramfs = folder.join("initramfs");
-    fs::write(&initramfs, payload(&image, &binaries, folder)?)?;
-    eprintln!("starting {MACHINES} machines (software emulation) ...");
+    fs::write(&initramfs, payload(trial, image, binaries, folder)?)?;
+    eprintln!(
+        "starting machines with the processors {} (software emulation) ...",
+        trial.processors.join(" and ")
+    );
     let cable = folder.join("cable");
-    let start = |number| Machine::start(&image, &initramfs, &cable, number, folder);
+    let start = |which| Machine::start(image, &initramfs, &cable, which, folder);
     // The first one holds the cable's socket.
-    let mut machines = (1..=MACHINES).map(start).collect::<Result<Vec<_>>>()?;
+    let mut machines = (1..).zip(trial.processors).map(start).collect::<Result<Vec<_>>>()?;
     let report = follow(&mut machines)?;
-    judge(&report)
+    judge(&report, trial.checks_min)
 }
 
 /// The initramfs: what boots, and below /payload what the machines are to run.
-fn payload(image: &Image, binaries: &Path, folder: &Path) -> Result<Vec<u8>> {
+fn payload(trial: &Trial, image: &Image, binaries: &Path, folder: &Path) -> Result<Vec<u8>> {
     let mut archive = Initramfs::default();
     archive.add_program("init", include_bytes!("../../vm/init"));
     archive.add_program("bin/busybox", &fs::read(&image.busybox)?);
@@ -69,13 +98,15 @@ fn payload(image: &Image, binaries: &Path, folder: &Path) -> Result<Vec<u8>> {
     archive.add_file("modules/order", order.as_bytes());
     archive.add_folder("payload");
     archive.add_program("payload/start", include_bytes!("../../vm/start"));
-    archive.add_program("payload/checks", include_bytes!("../../vm/checks"));
+    archive.add_program("payload/checks", trial.checks);
+    archive.add_file("payload/common", include_bytes!("../../vm/common"));
+    archive.add_file("payload/asks.c", include_bytes!("../../../guest/programs/asks.c"));
     archive.add_file("payload/compute.py", include_bytes!("../../demo/compute.py"));
     let dunix = binaries.join("dunix");
     archive.add_program("payload/dunix", &fs::read(&dunix)?);
     let keys = folder.join("keys");
     let mut init = std::process::Command::new(dunix);
-    init.args(["init", "vm", "--nodes", &MACHINES.to_string(), "--dir"]).arg(&keys);
+    init.args(["init", "vm", "--nodes", "2", "--dir"]).arg(&keys).args(trial.options);
     interrupt::output(&mut init)?;
     archive.add_tree("payload", &keys)?;
     source::unpack_small(&folder.join("source"))?;
@@ -108,11 +139,11 @@ fn follow(machines: &mut [Machine]) -> Result<Vec<String>> {
     }
 }
 
-fn judge(report: &[String]) -> Result<()> {
+fn judge(report: &[String], checks_min: usize) -> Result<()> {
     let count = |word: &str| report.iter().filter(|line| line.starts_with(word)).count();
     let (passed, failed) = (count("ok "), count("FAIL "));
     println!("{passed} passed, {failed} failed");
-    if failed > 0 || passed < CHECKS_MIN {
+    if failed > 0 || passed < checks_min {
         bail!("the fabric of virtual machines does not do what it should");
     }
     Ok(())

@@ -1,6 +1,10 @@
 //! What a node's processors can do, as far as programs choose their code by it (`cpuid`, Intel SDM vol. 2A).
 //!
-//! A program may have asked at any time, so it goes on only where there is all that its node has.
+//! A program may have asked at any time, so it goes on only where there is all that it was shown: all that its node has, or a [`Baseline`].
+
+mod baseline;
+
+pub use baseline::{BadBaseline, Baseline};
 
 use alloc::{format, string::String, vec::Vec};
 use serde::{Deserialize, Serialize};
@@ -41,10 +45,23 @@ const WORDS: [Word; 9] = [
     (EXTENDED + 1, 0, EDX, &[(27, "rdtscp")]),
 ];
 
-/// The kind of a node's processors.
+/// Each feature's bit, and its name.
+fn features() -> impl Iterator<Item = (u128, &'static str)> {
+    WORDS
+        .into_iter()
+        .flat_map(|(.., bits)| bits)
+        .enumerate()
+        .map(|(at, (_, name))| (1 << at, *name))
+}
+
+fn names_of(some: u128) -> impl Iterator<Item = &'static str> {
+    features().filter(move |(bit, _)| some & bit != 0).map(|(_, name)| name)
+}
+
+/// The kind of a node's processors, or what a process needs of them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Processor {
-    /// As `GenuineIntel`. Makers lay saved registers out in ways of their own, and those of a process that moves are saved.
+    /// As `GenuineIntel`; zeros: any. Makers lay saved registers out in ways of their own, and those of a process that moves are saved.
     pub vendor: [u8; 12],
     /// A bit for each extension of the instruction set.
     pub features: u128,
@@ -72,14 +89,12 @@ impl Processor {
     /// Says what this one lacks for programs that have run on the other; `None`: nothing.
     #[must_use]
     pub fn lacks(&self, other: &Processor) -> Option<String> {
-        if self.vendor != other.vendor {
+        if self.vendor != other.vendor && other.vendor != [0; _] {
             return Some(format!("the registers of {}", other.vendor.escape_ascii()));
         }
         let lacking = other.features & !self.features;
-        let names = WORDS.into_iter().flat_map(|(.., bits)| bits).enumerate();
-        let names = names.filter(|(at, _)| lacking >> at & 1 == 1).map(|(_, (_, name))| *name);
         if lacking != 0 {
-            return Some(names.collect::<Vec<_>>().join(", "));
+            return Some(names_of(lacking).collect::<Vec<_>>().join(", "));
         }
         (self.saved & !other.saved != 0).then(|| "as few registers as it has room for".into())
     }

@@ -29,7 +29,7 @@ pub struct ResidentImage {
     /// Names the build of the shim: code addresses of it lie on the stacks.
     pub shim: u64,
     pub kernel: KernelPages,
-    /// Of the node where it has run.
+    /// What it was shown at the node where it has run.
     pub processor: super::processor::Processor,
     /// `/proc/self/exe` as the fabric shows it.
     pub exe_path: Vec<u8>,

@@ -2,6 +2,7 @@
 
 use clap::{Args, ValueEnum};
 use dunix_lab::{Grant, NODES_MAX};
+use dunix_wire::processes::processor::Baseline;
 use std::{ffi::OsString, ops::RangeInclusive, time::Duration};
 
 /// Build a throw-away fabric on this machine and run a program in it
@@ -38,6 +39,9 @@ pub struct LabArgs {
     /// Memory that each node's programs may use, such as 512M
     #[arg(long, value_name = "SIZE", value_parser = super::size)]
     pub memory_per_node: Option<u64>,
+    /// Show programs no more of the processors than this, such as x86-64-v2; see dunix-node(1)
+    #[arg(long, value_name = "LEVEL[,FEATURE...]")]
+    pub baseline: Option<Baseline>,
     /// Where the tree comes from
     #[arg(long, value_name = "ROOT", value_enum, default_value_t = LabRoot::Cow)]
     pub root: LabRoot,

@@ -3,6 +3,7 @@
 use clap::{Args, builder::RangedI64ValueParser};
 use dunix_ids::NodeId;
 use dunix_transport::invitation::Token;
+use dunix_wire::processes::processor::Baseline;
 use ipnet::IpNet;
 use std::{net::IpAddr, path::PathBuf};
 
@@ -31,6 +32,9 @@ pub struct InitArgs {
     /// Place every exec, and forked workers, on the next node in turn
     #[arg(long, conflicts_with = "add")]
     pub spread: bool,
+    /// Show programs no more of any processor than this, so that they can move between different ones; see `dunix node --help`
+    #[arg(long, value_name = "LEVEL[,FEATURE...]", conflicts_with = "add")]
+    pub baseline: Option<Baseline>,
     /// Where nodes ask for the others, if they are not on one link; see `dunix node --help`
     #[arg(long, value_name = "ADDRESS[:PORT]", conflicts_with = "add")]
     pub peer: Vec<String>,
@@ -61,6 +65,7 @@ Examples:
   dunix node n1.json                          machines anywhere: the first one listens on port 4747
   dunix node n2.json --peer 192.0.2.1         and the others ask it
   dunix node n2.json --cpus 2 --memory 8G     a part of this machine: the rest stays yours
+  dunix node n2.json --baseline x86-64-v3,aes    machines with different processors
   dunix node n2.json --group staff            its members need not be root to use the fabric
   dunix node n2.json --interface ib0 --trust-link    a link that nobody else has: no encryption
   dunix node n3.json --port 5000 --peer [2001:db8::1]:4747 --peer office.example.org")]
@@ -105,6 +110,13 @@ pub struct NodePlaceArgs {
     /// Memory that the fabric's programs may use of this machine, such as 8G [default: all]
     #[arg(long, value_name = "SIZE", value_parser = super::size)]
     pub memory: Option<u64>,
+    /// Show programs no more of this machine's processors than this, such as x86-64-v3,aes [default: the file's, else all]
+    ///
+    /// A running program moves only to processors that have all that it was shown. With the same baseline on all nodes that is any of them, of any
+    /// maker unless it has AVX-512; `dunix nodes --baseline` prints the greatest. Programs that make code while they run, as Java and Node.js do,
+    /// see everything all the same.
+    #[arg(long, value_name = "LEVEL[,FEATURE...]")]
+    pub baseline: Option<Baseline>,
     /// Let programs of this node reach other machines, as those of this machine do (needs slirp4netns)
     #[arg(long)]
     pub outside: bool,

@@ -97,6 +97,7 @@ fn found(args: &InitArgs) -> Result<FabricKeys, LabError> {
     let clock_zero_s = now.ok().map(|now| now.as_secs());
     let mut keys = FabricKeys::new(&args.name)?;
     (keys.spread, keys.peers, keys.clock_zero_s) = (args.spread, args.peer.clone(), clock_zero_s);
+    keys.baseline = args.baseline.map(|baseline| baseline.to_string());
     Ok(keys)
 }
 

@@ -12,6 +12,7 @@ use dunix_lab::{
     files_directory,
 };
 use dunix_linux::signal::{take_signal, termination_signals};
+use dunix_wire::processes::processor::{Baseline, Processor};
 use sd_notify::NotifyState;
 use std::collections::BTreeSet;
 use std::io::IsTerminal;
@@ -51,6 +52,12 @@ const FAILED_STARTS_MAX: u32 = 5;
 /// Is the node, and is it again whenever the others have taken it for dead, or its daemon has crashed.
 pub(super) fn be_node(file: &Path, args: &NodePlaceArgs) -> Result<u8, LabError> {
     let mut node: NodeConfig = init::read(file, "node's file")?;
+    let of_file = node.baseline.as_deref().map(str::parse::<Baseline>).transpose();
+    let of_file =
+        of_file.map_err(|error| LabError::Config(format!("{}: {error}", file.display())))?;
+    let baseline = args.baseline.or(of_file);
+    baseline.into_iter().try_for_each(check_baseline)?;
+    node.baseline = baseline.map(|baseline| baseline.to_string());
     let place = match &args.interface {
         Some(interface) => {
             node.port = None;
@@ -112,6 +119,15 @@ pub(super) fn be_node(file: &Path, args: &NodePlaceArgs) -> Result<u8, LabError>
             }
         }
     }
+}
+
+/// Fails unless this machine has all of a baseline.
+pub(super) fn check_baseline(baseline: Baseline) -> Result<(), LabError> {
+    let own = Processor::of(dunix_linux::cpuid);
+    let Some(what) = own.lacks(&baseline.needs(&own)) else { return Ok(()) };
+    let most = baseline.common(Baseline::of(&own));
+    let hint = format!("what they have of it is --baseline {most}");
+    Err(LabError::Config(format!("this machine's processors lack {what} of the baseline; {hint}")))
 }
 
 /// Starts the node, says what it waits for and then that it is `up`, and waits for a signal or the end. Returns the exit status, and why it

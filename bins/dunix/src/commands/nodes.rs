@@ -9,9 +9,18 @@ use crate::{
     cli::NodesArgs,
 };
 use dunix_admin_api::{AbsentNode, NodeInfo, NodeState};
+use dunix_wire::processes::processor::Baseline;
+use std::io::Write;
 
 /// Lists the nodes.
 pub async fn run(fabric: &Fabric, args: &NodesArgs) -> Result<(), Failure> {
+    if args.baseline {
+        return Ok(writeln!(
+            std::io::stdout(),
+            "{}",
+            common_baseline(&client::nodes(fabric).await?)?
+        )?);
+    }
     table::show(&args.list, || async {
         if args.absent {
             return table::text(&args.list, &client::absent_nodes(fabric).await?, lay_out_absent);
@@ -28,6 +37,17 @@ pub async fn run(fabric: &Fabric, args: &NodesArgs) -> Result<(), Failure> {
         Ok(out)
     })
     .await
+}
+
+fn common_baseline(nodes: &[NodeInfo]) -> Result<Baseline, Failure> {
+    let of = |node: &NodeInfo| {
+        let name = table::printable(&node.name);
+        let silent =
+            |_| Failure::failed(format!("{name} does not tell what its processors can do"));
+        node.greatest_baseline.parse::<Baseline>().map_err(silent)
+    };
+    let all = nodes.iter().map(of).collect::<Result<Vec<_>, _>>()?;
+    Ok(all.into_iter().reduce(Baseline::common).ok_or_else(client::unexpected)?)
 }
 
 fn subject(absent: &[AbsentNode]) -> String {

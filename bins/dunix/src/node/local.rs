@@ -15,6 +15,7 @@ use dunix_names::Names;
 use dunix_processes::{Place, ProcessDetails, ProcessEvent, Processes};
 use dunix_transport::Mesh;
 use dunix_wire::load::Coordinate;
+use dunix_wire::processes::processor::Baseline;
 use dunix_wire::processes::{self as wire, ProcessSummary, RunState};
 use tokio::sync::broadcast::{self, error::RecvError};
 
@@ -150,6 +151,8 @@ impl Local for ThisNode {
             address: String::new(),
             plain_text: false,
             cpus_milli: thousandths(self.config.cpus),
+            greatest_baseline: Baseline::of(&self.load.processor()).to_string(),
+            baseline: self.config.baseline.clone(),
             load_milli: Some(own.runnable_centi.saturating_mul(10)),
             processes: u32::try_from(self.processes.count_processes()).unwrap_or(u32::MAX),
             kept_objects: u32::try_from(kept_objects).unwrap_or(u32::MAX),

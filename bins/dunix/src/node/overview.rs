@@ -199,6 +199,8 @@ impl Overview {
             address: String::new(),
             plain_text: false,
             cpus_milli: 0,
+            greatest_baseline: String::new(),
+            baseline: None,
             load_milli: None,
             processes: 0,
             kept_objects: 0,

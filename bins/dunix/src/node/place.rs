@@ -2,7 +2,7 @@
 
 use dunix_files::Volumes;
 use dunix_ids::NodeId;
-use dunix_load::{Load, Placed, Program, Role, Wish};
+use dunix_load::{Load, Placed, Program, Role, Seen, Wish};
 use dunix_processes::{
     Boxed, ChildDid, ChildQuestion, Decision, Departure, EndedRun, NodeLoad, PlaceQuestion,
     PlaceWish, Placement, Policy, Priority, Relief, Ties,
@@ -38,13 +38,16 @@ fn image(question: &PlaceQuestion) -> Program<'_> {
 }
 
 fn child(question: &ChildQuestion) -> Program<'_> {
-    Program { has_begun: true, ..program(&question.program, question.priority) }
+    Program {
+        seen: Seen::by_running(question.is_within_baseline),
+        ..program(&question.program, question.priority)
+    }
 }
 
 impl ByLoad {
     fn tied<'a>(&self, program: Program<'a>, ties: &'a Ties) -> Program<'a> {
         let files = ties.volume.and_then(|volume| self.volumes.node_of(volume));
-        let memory_mib = if program.has_begun { ties.resident_mib } else { 0 };
+        let memory_mib = if program.has_begun() { ties.resident_mib } else { 0 };
         Program { files, partners: &ties.partners, memory_mib, ..program }
     }
 
@@ -156,11 +159,19 @@ impl Policy for ByLoad {
         self.load.knows_relief()
     }
 
-    fn relieve(&self, host_pid: u32, programs: u32, memory_mib: u32) -> Boxed<'_, Option<Relief>> {
+    fn relieve(
+        &self,
+        host_pid: u32,
+        programs: u32,
+        memory_mib: u32,
+        is_within_baseline: bool,
+    ) -> Boxed<'_, Option<Relief>> {
         Box::pin(async move {
             let programs = programs.max(self.load.running_threads(host_pid));
-            let (Placed { node: to, why }, reserved) =
-                self.load.relieve(programs, memory_mib).await?;
+            let (Placed { node: to, why }, reserved) = self
+                .load
+                .relieve(programs, memory_mib, Seen::by_running(is_within_baseline))
+                .await?;
             let departure = Box::new(self.load.departs(host_pid, to, reserved));
             Some(Relief { to, departure, why: why.to_string() })
         })

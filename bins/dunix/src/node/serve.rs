@@ -39,7 +39,7 @@ use dunix_mounts::{Kept, Mounts};
 use dunix_names::Names;
 use dunix_processes::{FilePrivileges, Keepers, Processes, ProcessesConfig};
 use dunix_transport::{Mesh, MeshConfig, MeshError, Network, Rested};
-use dunix_wire::processes::processor::Processor;
+use dunix_wire::processes::processor::{Baseline, Processor};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::{
     fs::{self, File, Permissions},
@@ -146,6 +146,10 @@ fn read_config(pipe: OwnedFd) -> Result<NodeConfig> {
     serde_json::from_str(&text).context("the configuration is malformed")
 }
 
+fn baseline_of(config: &NodeConfig) -> Result<Option<Baseline>> {
+    Ok(config.baseline.as_deref().map(str::parse).transpose()?)
+}
+
 async fn serve_node(start: Start) -> Result<End> {
     let Start {
         mut config,
@@ -201,6 +205,7 @@ async fn serve_node(start: Start) -> Result<End> {
             cpus_centi,
             memory,
             processor: Processor::of(dunix_linux::cpuid),
+            baseline: baseline_of(&config)?,
             cpu_statistics: Some(cpu),
             proc: None,
         },
@@ -403,6 +408,7 @@ fn start_processes(
         keepers,
         store,
         processor: Processor::of(dunix_linux::cpuid),
+        baseline: baseline_of(config)?,
         mesh: Some(mesh.clone()),
         keeper,
         shim: dunix_shim_image::SHIM,

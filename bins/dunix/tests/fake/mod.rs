@@ -160,6 +160,8 @@ impl AdminBackend for Fake {
             memory_bytes_total: 1 << 30,
             memory_bytes_free: 1 << 29,
             memory_pressure_milli: 125,
+            greatest_baseline: "x86-64-v2,aes".into(),
+            baseline: None,
             rtt_us: Some(70),
             coordinate_us: [0; 3],
             traffic: Traffic::default(),

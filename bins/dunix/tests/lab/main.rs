@@ -1,5 +1,6 @@
 //! `dunix lab` with real nodes: one module for each subject; here, how a test starts, asks and ends a lab.
 
+mod baseline;
 mod ends;
 mod host;
 mod logs;

@@ -350,7 +350,8 @@ impl State {
         let local = self.locals.get(&parent).ok_or(Errno::SRCH)?;
         let (exe_path, remote) = (local.exe_path.clone(), local.remote.for_child());
         let (exe, wish, ipc) = (local.exe.clone(), local.wish, local.ipc.for_child());
-        let working_set = local.working_set.clone();
+        let (working_set, is_within_baseline) =
+            (local.working_set.clone(), local.is_within_baseline);
         let placed = "its parent made it here by fork".into();
         let paging = self.paging_of(parent);
         let slot = self.slots.take().ok_or(Errno::AGAIN)?;
@@ -378,6 +379,7 @@ impl State {
                     exe,
                     wish,
                     is_young: true,
+                    is_within_baseline,
                     settled: Settled::now(),
                     placed,
                     leaves_for: None,

@@ -80,6 +80,8 @@ impl Node {
             OP_AWAIT_PAGES => self.handle_await_pages(call),
             OP_AWAIT_PLACING => self.handle_await_placing(call),
             OP_LEARN_SIZE => self.handle_learn_size(call),
+            OP_CPUID_SITES => self.handle_cpuid_sites(call),
+            OP_LEAVE_BASELINE => self.handle_leave_baseline(call),
             OP_SENT => self.handle_sent(call),
             OP_KNOWS_SENDERS => {
                 self.senders.ask();

@@ -9,8 +9,8 @@ use crate::taken::Taken;
 use dunix_guest_abi::ABI_VERSION;
 use dunix_guest_abi::arena::MEMORY_FILES;
 use dunix_guest_abi::doorbell::{
-    HIGH_FD_WORDS, PATH_BYTES, REMOTE_FD_WORDS, START_CONNECTIONS, START_EXECUTE, START_HIGH_FDS,
-    START_PROCESS_FILES, START_REWRITE, START_SIGNALS, START_UNPLACED, StartInfo,
+    HIGH_FD_WORDS, PATH_BYTES, REMOTE_FD_WORDS, START_BASELINE, START_CONNECTIONS, START_EXECUTE,
+    START_HIGH_FDS, START_PROCESS_FILES, START_REWRITE, START_SIGNALS, START_UNPLACED, StartInfo,
 };
 use dunix_ids::Pid;
 use dunix_keeper::protocol::EXE_FD;
@@ -131,6 +131,7 @@ impl Node {
             let local = state.locals.get_mut(&caller.pid)?;
             local.exe_path = ticket.exe_path.as_slice().into();
             local.wish = ticket.wish;
+            local.is_within_baseline = self.baseline.is_some();
             local.give_up_pages();
             local.working_set = WorkingSet::default();
             local.peaks_kib = [0; 2];
@@ -216,7 +217,9 @@ impl Node {
         // Who traces is to see every call where it is made.
         let is_rewriting = rewrites() && !self.tracing.is_traced(host_pid);
         let flag = |is_on, flag| if is_on { flag } else { 0 };
-        flag(is_rewriting, START_REWRITE) | flag(self.proc_facts().is_served, START_PROCESS_FILES)
+        flag(is_rewriting, START_REWRITE)
+            | flag(self.baseline.is_some(), START_BASELINE)
+            | flag(self.proc_facts().is_served, START_PROCESS_FILES)
     }
 
     fn started(self: &Arc<Node>, ticket: &Ticket, pid: Pid, host_pid: u32) {

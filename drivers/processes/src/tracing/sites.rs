@@ -1,5 +1,6 @@
 //! Calls that the shim has rewritten: their tracer sees the guest's own addresses, and may send a thread there.
 
+use dunix_guest_abi::cpuid;
 use dunix_guest_abi::slot::{CALL_BYTES, LOAD_BYTES, SLOT_BYTES, Site, Slot, TRAP_AT, target};
 use dunix_linux::guest_memory::GuestMemory;
 
@@ -25,6 +26,12 @@ pub(super) fn after_call(tid: u32, back: u64) -> u64 {
         Some(_) => back - back % SLOT_BYTES + TRAP_AT + CALL_BYTES,
         None => back,
     }
+}
+
+/// Whether the shim has put a trap in the place of a `cpuid` at an address.
+pub(super) fn is_cpuid(tid: u32, rip: u64) -> bool {
+    let mut code = [0; _];
+    GuestMemory::of(tid).read(rip, &mut code).is_ok() && code == cpuid::TRAP
 }
 
 /// The site of the slot that an address lies in.

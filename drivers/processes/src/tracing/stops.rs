@@ -10,6 +10,7 @@ use dunix_linux::ptrace::{self, CallStop};
 use dunix_linux::{Errno, Result};
 use dunix_tracing::{Event, Nature, Place, Stop};
 
+const SIGILL: u8 = 4;
 const SIGTRAP: u8 = 5;
 const SIGSYS: u8 = 31;
 /// `si_code` of a SIGSYS that a filter raised.
@@ -188,9 +189,10 @@ impl Tracer {
         let place = if is_early { place } else { points.place_after(registers[view::RIP]) };
         let own = record.name.map_or(0, |(_, process)| process.get());
         let is_move = u32::from(number) == MOVE_SIGNAL && is_move(code, sender, own);
-        // Faults of the shim's copies, and a watchpoint or a step that meets the shim.
+        // Faults of the shim's copies and traps, and a watchpoint or a step that meets the shim.
         let is_of_faults = matches!(number, 4 | 5 | 7 | 8 | 11);
-        let is_shims = place != Place::Guest && code > 0 && is_of_faults;
+        let is_cpuid = || number == SIGILL && sites::is_cpuid(host, registers[view::RIP]);
+        let is_shims = code > 0 && is_of_faults && (place != Place::Guest || is_cpuid());
         let is_let_in = is_of_faults || number == SIGSYS;
         let was_sent = place == Place::Shim && is_let_in && record.kept.is_none();
         let waits = matches!(record.number, NR_WAIT4 | NR_WAITID);

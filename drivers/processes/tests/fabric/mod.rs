@@ -4,12 +4,11 @@
 mod link;
 
 use crate::harness;
+use crate::harness::Nature;
 use dunix_ids::NodeId;
-use dunix_processes::{Policy, Processes};
+use dunix_processes::Processes;
 use dunix_transport::{Mesh, keys};
-use dunix_wire::processes::processor::Processor;
 use std::os::fd::OwnedFd;
-use std::sync::Arc;
 use tokio::runtime::Runtime;
 
 /// A node.
@@ -25,7 +24,7 @@ impl Place {
         ca: &keys::Ca,
         id: NodeId,
         keeper: OwnedFd,
-        nature: (Arc<dyn Policy>, Processor),
+        nature: Nature,
     ) -> Place {
         let config = link::config(ca, id.0);
         let started = runtime.spawn(async move {
@@ -41,7 +40,7 @@ impl Place {
 /// Call it while the process has one thread.
 pub(crate) fn with_nodes(
     count: usize,
-    nature: impl Fn(NodeId) -> (Arc<dyn Policy>, Processor),
+    nature: impl Fn(NodeId) -> Nature,
     tests: impl AsyncFnOnce(&[Place]),
 ) {
     if !harness::is_possible() {

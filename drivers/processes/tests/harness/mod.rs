@@ -9,7 +9,7 @@ use dunix_processes::{
     NoExtension, Policy, Processes, ProcessesConfig, RootEnd, RunHandle, RunSpec,
 };
 use dunix_transport::Mesh;
-use dunix_wire::processes::processor::Processor;
+use dunix_wire::processes::processor::{Baseline, Processor};
 use rustix::pipe::{PipeFlags, pipe_with};
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -45,16 +45,30 @@ pub(crate) fn fork_keeper() -> OwnedFd {
     }
 }
 
+/// What nodes differ in.
+pub(crate) struct Nature {
+    pub(crate) policy: Arc<dyn Policy>,
+    pub(crate) processor: Processor,
+    pub(crate) baseline: Option<Baseline>,
+}
+
+impl Nature {
+    pub(crate) fn with(policy: impl Policy) -> Nature {
+        Nature { policy: Arc::new(policy), processor: Processor::default(), baseline: None }
+    }
+}
+
 /// Starts a node's driver and waits until it can run processes.
 pub(crate) async fn start(
     number: u32,
     keeper: OwnedFd,
     mesh: Option<Mesh>,
-    (policy, processor): (Arc<dyn Policy>, Processor),
+    Nature { policy, processor, baseline }: Nature,
 ) -> Processes {
     let processes = Processes::start(ProcessesConfig {
         store: None,
         processor,
+        baseline,
         node: NodeId(number),
         pid_blocks: None,
         memory_events: None,

@@ -60,7 +60,7 @@ fn wanted(bell: Bell, call: &Call) -> u32 {
     let is_of_the_shim = (layout::BASE..layout::TEXT_END).contains(&call.ip);
     if is_of_the_shim && u64::from(call.nr) == doorbell::NR {
         return match bell {
-            Bell::Notify => RET_NOTIFY,
+            Bell::Notify | Bell::NotifyWithBaseline => RET_NOTIFY,
             Bell::Solo => ret_errno(Errno::EOPNOTSUPP),
         };
     }
@@ -73,6 +73,11 @@ fn wanted(bell: Bell, call: &Call) -> u32 {
         Class::Family => RET_ALLOW,
         _ if is_of_the_shim => RET_ALLOW,
         Class::Trap => RET_TRAP,
+        Class::Sharing | Class::Protecting
+            if bell == Bell::NotifyWithBaseline && low(third) & 4 != 0 =>
+        {
+            RET_TRAP
+        }
         Class::Remapping if low(fourth) & 1 != 0 => RET_TRAP,
         Class::Sharing if low(fourth) & 0x21 == 1 && low(third) & 2 != 0 => RET_TRAP,
         Class::Sharing if low(fourth) & 0x2108 != 0 => RET_TRAP,
@@ -125,7 +130,7 @@ fn every_call_is_decided_as_its_class_says() {
     let places = edges.into_iter().flat_map(|at| [at - 1, at]).chain([0, 0x40_0000, u64::MAX]);
     let places: Vec<u64> = places.collect();
     let telling = telling_arguments();
-    for bell in [Bell::Notify, Bell::Solo] {
+    for bell in [Bell::Notify, Bell::NotifyWithBaseline, Bell::Solo] {
         let program = Program::filter(bell);
         for &nr in &numbers {
             for &ip in &places {
@@ -172,7 +177,8 @@ fn a_tree_too_long_for_comparisons_is_searched_all_the_same() {
     let class =
         |at: u32| if at.is_multiple_of(2) { Class::Futex } else { Class::Refuse(errno(at)) };
     let runs: Vec<Run> = (0..80).map(|at| Run { start: at * 3, class: class(at) }).collect();
-    let mut program = Program { code: [Instruction::default(); PROGRAM_MAX], len: 0 };
+    let mut program =
+        Program { code: [Instruction::default(); PROGRAM_MAX], len: 0, traps_text: false };
     program.emit(LOAD, 0, 0, AT_NR);
     program.tree(&runs, Program::decide);
     assert!(program.code[1].jt == 0 && program.code[2].code == JUMP, "it is too short");
@@ -211,7 +217,7 @@ fn every_number_answers_its_class() {
 
 #[test]
 fn the_shims_own_calls_pass() {
-    for bell in [Bell::Notify, Bell::Solo] {
+    for bell in [Bell::Notify, Bell::NotifyWithBaseline, Bell::Solo] {
         let program = Program::filter(bell);
         let call = |nr: u64, ip| Call {
             arch: ARCH_X86_64,
@@ -223,7 +229,7 @@ fn the_shims_own_calls_pass() {
         assert_eq!(run(&program, &call(nr::EXECVE, layout::TEXT_END - 1)), RET_ALLOW);
         assert_eq!(run(&program, &call(nr::EXECVE, layout::TEXT_END)), RET_TRAP);
         assert_eq!(run(&program, &call(nr::EXECVE, layout::BASE - 1)), RET_TRAP);
-        let answer = if bell == Bell::Notify { RET_NOTIFY } else { ret_errno(Errno::EOPNOTSUPP) };
+        let answer = if bell != Bell::Solo { RET_NOTIFY } else { ret_errno(Errno::EOPNOTSUPP) };
         assert_eq!(run(&program, &call(doorbell::NR, layout::TEXT_START + 9)), answer);
         assert_eq!(run(&program, &call(doorbell::NR, 0x1234)), ret_errno(Errno::ENOSYS));
     }
@@ -231,7 +237,8 @@ fn the_shims_own_calls_pass() {
 
 #[test]
 fn a_guests_filter_judges_only_the_guest() {
-    let mut program = Program { code: [Instruction::default(); PROGRAM_MAX], len: 0 };
+    let mut program =
+        Program { code: [Instruction::default(); PROGRAM_MAX], len: 0, traps_text: false };
     for i in GUEST_PROLOGUE {
         program.emit(i.code, i.jt, i.jf, i.k);
     }

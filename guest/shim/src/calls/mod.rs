@@ -23,6 +23,7 @@ pub(crate) mod time;
 
 use crate::arch::frame::Context;
 use crate::arch::gadget;
+use crate::baseline;
 use crate::guest::GuestAddr;
 use crate::host;
 use crate::park;
@@ -203,6 +204,11 @@ fn dispatch_once(thread: &Thread, context: &mut Context, number: u64, args: [u64
 /// The same for a call whose paths mean at this node what they do in the fabric.
 fn dispatch_here(thread: &Thread, context: &mut Context, number: u64, args: [u64; 6]) -> Answer {
     if let Some(answer) = ipc::follow(thread, context, number, args) {
+        return answer;
+    }
+    if baseline::makes_text(number, &args)
+        && let Some(answer) = baseline::try_map(thread, number, args)
+    {
         return answer;
     }
     match number {

@@ -94,8 +94,10 @@ pub(crate) const fn rule(number: u64) -> Option<Rule> {
             |thread, number, args| if_near_and(socket::is_the_kernels(number, args), thread, args)
         }
         nr::IOCTL => |thread, _, args| control(thread, args),
-        nr::MPROTECT => |_, _, args| {
-            pass_if(outside(args[0], args[1]).is_none() && !shared_memory::unprotects(&args))
+        nr::MPROTECT => |_, number, args| {
+            let is_plain =
+                !shared_memory::unprotects(&args) && !crate::baseline::makes_text(number, &args);
+            pass_if(outside(args[0], args[1]).is_none() && is_plain)
         },
         nr::MADVISE => |_, _, args| pass_if(memory::is_plain_advice(args)),
         nr::MREMAP => |_, _, args| pass_if(memory::is_plain_remap(args)),

@@ -4,6 +4,7 @@
 //! entry --SIGSYS of a filter----> calls::handle, or what the guest's own filter said
 //!       --fault in a copy-------> fixup
 //!       --fault in a jump-------> rewrite::repair
+//!       --in a cpuid's place----> baseline::answer
 //!       --on the fast path------> fast::keep, or the guest as before or after its call (arch::fast)
 //!       --move signal-----------> parks, or the interrupted call goes on (restart, calls::passed)
 //!       --blocked by the guest--> veil::hold; then as for a move signal
@@ -19,9 +20,10 @@ pub(crate) mod mask;
 pub(crate) mod restore;
 pub(crate) mod veil;
 
-use crate::arch::frame::{Context, SigInfo};
+use crate::arch::frame::{Context, SigInfo, Whose};
 use crate::arch::gadget::{self, Place};
 use crate::arch::{copy, fast, switch};
+use crate::baseline;
 use crate::calls::io::append;
 use crate::calls::mm::pkeys;
 use crate::calls::task::by_pid::from_host;
@@ -104,6 +106,7 @@ extern "C" fn entry(signal: i32, info: *mut SigInfo, context: *mut Context) {
         deliver::finish(thread, context);
     }
     thread.note_mask(context.mask);
+    context.fit(thread, Whose::Shims);
 }
 
 /// Where a signal found the thread.
@@ -126,7 +129,7 @@ fn caught(thread: &Thread, signal: i32, info: &mut SigInfo, context: &mut Contex
         context.regs.rip = go_on;
         return;
     }
-    if rewrite::repair(context, info) {
+    if baseline::answer(context, info) || rewrite::repair(context, info) {
         return;
     }
     fast::leave(thread, context);

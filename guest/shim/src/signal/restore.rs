@@ -1,6 +1,6 @@
 //! rt_sigreturn(2): the end of a guest's handler.
 
-use crate::arch::frame::{self, Context, Frame};
+use crate::arch::frame::{self, Context, Frame, Whose};
 use crate::arch::switch;
 use crate::guest;
 use crate::rewrite;
@@ -19,6 +19,7 @@ pub(crate) fn rt_sigreturn(thread: &Thread, context: &Context) {
     frame.context.stack = thread.shim_stack();
     frame.context.regs.rip = rewrite::real(frame.context.regs.rip);
     frame.context.mask = super::veil::set(thread, frame.context.mask);
+    frame.context.fit(thread, Whose::Guests);
     thread.note_mask(frame.context.mask);
     // SAFETY: a signal that comes meanwhile has its frame below this one; the kernel checks what the guest wrote.
     unsafe { switch::resume(&raw const frame) }

@@ -134,6 +134,7 @@ fn start(
     args: &LabArgs,
     is_ready: &mut dyn FnMut(&NodeHandle) -> Result<bool, LabError>,
 ) -> Result<(Lab, String), LabError> {
+    args.baseline.into_iter().try_for_each(super::node::check_baseline)?;
     let mut attempt = 1;
     loop {
         let name = match (&args.name, attempt) {
@@ -154,6 +155,7 @@ fn config(args: &LabArgs, name: &str) -> LabConfig {
     let mut config = LabConfig::new(name, args.nodes);
     (config.cpus_per_node, config.memory_per_node) = (args.cpus_per_node, args.memory_per_node);
     (config.spread, config.outside) = (args.spread, args.outside);
+    config.baseline = args.baseline.map(|baseline| baseline.to_string());
     config.impairment.latency = args.latency.unwrap_or_default();
     config.impairment.loss = args.loss.unwrap_or_default();
     config.trusted.extend(args.trust_link.then(|| LINK_NETWORK.to_owned()));

@@ -31,7 +31,7 @@ use crate::moving::sharing::rebuilt::Made;
 use crate::node::{Local, Node, State};
 use crate::ops::{bits, high_bits};
 use crate::remote::{Dismissal, IpcUse, Late, Owner, PendingRelay, Rebuilt, RemoteTable};
-use dunix_guest_abi::moving::HAS_CONNECTIONS;
+use dunix_guest_abi::moving::{HAS_CONNECTIONS, KEEPS_BASELINE};
 use dunix_ids::{Ino, NodeId, Pid};
 use dunix_linux::Errno;
 use dunix_migration::PREPARE_WAIT_MAX;
@@ -193,6 +193,7 @@ impl Arrival {
             exe_path: self.exe_path.as_slice().into(),
             wish: self.wish,
             is_young: false,
+            is_within_baseline: self.node.keeps_baseline(&self.image.processor),
             settled: self.settled,
             placed: self.placed.clone(),
             leaves_for: None,
@@ -466,7 +467,8 @@ impl Maker {
         let remote = table.descriptors();
         (self.particulars.remote_fds, self.high_fds) =
             (bits(&remote), high_bits(&remote).map_or(Vec::new(), Vec::from));
-        self.particulars.flags = if table.has_connections() { HAS_CONNECTIONS } else { 0 };
+        self.particulars.flags = if table.has_connections() { HAS_CONNECTIONS } else { 0 }
+            | if node.keeps_baseline(&image.processor) { KEEPS_BASELINE } else { 0 };
         // What is restored has left none behind, and gets numbers that its image does not list.
         let wrapped = if self.given.is_some() {
             Ok(Vec::new())

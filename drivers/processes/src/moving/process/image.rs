@@ -18,7 +18,7 @@ use crate::moving::parked::syscalls;
 use crate::moving::sharing::objects::Objects;
 use crate::node::{Node, State};
 use crate::remote::{Capture, Offer, Unmovable, directory, numbered_root, shortened};
-use dunix_guest_abi::moving::{PARK_STRICT, PARK_TILES, ParkRecord};
+use dunix_guest_abi::moving::{PARK_BASELINE, PARK_STRICT, PARK_TILES, ParkRecord};
 use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_linux::guest_memory::GuestMemory;
 use dunix_linux::shortage::or_nothing;
@@ -264,7 +264,7 @@ pub(crate) fn describe(
     let image = ResidentImage {
         shim: node.shim_fingerprint(),
         kernel: KernelPages { fingerprint, ranges: kernel },
-        processor: node.processor,
+        processor: node.needs(parked.iter().all(|thread| thread.flags & PARK_BASELINE != 0)),
         exe_path,
         program,
         place,
@@ -578,7 +578,24 @@ fn name_kernel() -> Result<u64, Errno> {
         return Ok(0);
     }
     let version = or_nothing(std::fs::read("/proc/version"))?;
-    Ok(fingerprint(fingerprint(FINGERPRINT_START, &version), &vdso))
+    Ok(fingerprint(fingerprint(FINGERPRINT_START, &version), &on_any_processor(vdso)))
+}
+
+/// A kernel fits two instructions of its vDSO to its processor (`rdtsc_ordered`, `vdso_read_cpunode`). Who stands amid one form can go on in the
+/// other: what is left of that is an instruction, and a time that is read across a move is read again.
+fn on_any_processor(mut vdso: Vec<u8>) -> Vec<u8> {
+    const ALIKE: [[&[u8]; 2]; 2] = [
+        // lfence, rdtsc; rdtscp, nop.
+        [b"\x0f\xae\xe8\x0f\x31", b"\x0f\x01\xf9\x66\x90"],
+        // lsl, nop; rdpid, whose last byte is clc.
+        [b"\x0f\x03\xc0\x90", b"\xf3\x0f\xc7\xf8"],
+    ];
+    for at in 0..vdso.len() {
+        if let Some([_, newer]) = ALIKE.iter().find(|[older, _]| vdso[at..].starts_with(older)) {
+            vdso[at..][..newer.len()].copy_from_slice(newer);
+        }
+    }
+    vdso
 }
 
 impl Node {

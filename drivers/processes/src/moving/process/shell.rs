@@ -15,8 +15,8 @@ use crate::node::{Node, lock};
 use crate::slots::SlotIndex;
 use dunix_guest_abi::moving::SCRIPT_FORK;
 use dunix_keeper::protocol::SpawnSpec;
+use dunix_linux::Errno;
 use dunix_linux::userfault::Userfault;
-use dunix_linux::{Errno, scm};
 use dunix_wire::processes::Refusal;
 use dunix_wire::processes::resident::Privileges;
 use rustix::process::{Resource, getrlimit};
@@ -199,7 +199,7 @@ impl Node {
 
     /// Has the keeper make a shell, and waits until that serves scripts.
     async fn spawn_shell(self: &Arc<Node>) -> Result<Shell, Refusal> {
-        let (daemon_end, guest_end) = scm::packet_pair().map_err(|e| script::host(e, STARTING))?;
+        let (daemon_end, guest_end) = self.boot_socket().map_err(|e| script::host(e, STARTING))?;
         let expected = self.expect_shell()?;
         let token = expected.token;
         lock(&self.arrivals).push((token, daemon_end));

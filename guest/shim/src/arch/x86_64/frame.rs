@@ -2,9 +2,14 @@
 
 use super::keys;
 use crate::calls::mm::pkeys::rights_at;
+use crate::doorbell::node_facts;
 use crate::guest::{self, GuestAddr};
+use crate::park;
+use crate::thread::Thread;
+use core::sync::atomic::Ordering;
 use dunix_shim_core::Errno;
 use dunix_shim_core::signal::SigSet;
+use dunix_shim_core::xsave::{self, MARKS_AT, Marks};
 
 /// `stack_t` of sigaltstack(2).
 #[repr(C)]
@@ -123,8 +128,6 @@ const _: () = assert!(size_of::<Context>() == 304 && size_of::<SigInfo>() == 128
 
 const RED_ZONE: u64 = 128;
 const LEGACY_FP_BYTES: usize = 512;
-/// Offset of the software-reserved words in the legacy area, where the kernel notes its sizes.
-const FP_SOFTWARE_AT: usize = 464;
 const FP_MAGIC: u32 = 0x4650_5853;
 /// Most bytes of extended state that the shim copies (AMX included).
 pub(crate) const FP_BYTES_MAX: usize = 12 * 1024;
@@ -169,7 +172,7 @@ impl Context {
         let area = self.regs.fpstate as *const u8;
         // SAFETY: the kernel wrote a legacy area at least at this address, on the shim's stack.
         let (magic, bytes) = unsafe {
-            let software = area.add(FP_SOFTWARE_AT).cast::<u32>();
+            let software = area.add(MARKS_AT).cast::<u32>();
             (software.read_unaligned(), software.add(1).read_unaligned())
         };
         if magic == FP_MAGIC { (bytes as usize).max(LEGACY_FP_BYTES) } else { LEGACY_FP_BYTES }
@@ -203,6 +206,38 @@ impl Context {
         (at + 4 <= self.fp_bytes()).then(|| unsafe { area.add(at).cast::<u32>().read_unaligned() })
     }
 
+    /// Before the calling thread's context is resumed: [lays](xsave) its extended state out anew if another node's kernel has made it otherwise.
+    pub(crate) fn fit(&mut self, thread: &Thread, whose: Whose) {
+        if park::count() != 0 && self.regs.fpstate != 0 {
+            // What cannot be read is the kernel's to refuse.
+            let _ = self.fit_after_move(thread, whose);
+        }
+    }
+
+    #[inline(never)] // It would lie in the text that every child runs.
+    fn fit_after_move(&mut self, thread: &Thread, whose: Whose) -> Result<(), Errno> {
+        let (from, at) = (self.regs.fpstate, self.regs.fpstate.wrapping_add(MARKS_AT as u64));
+        let marks = Marks(match whose {
+            // SAFETY: a kernel wrote a legacy area at least there.
+            Whose::Shims => unsafe { (at as *const [u32; 5]).read_unaligned() },
+            Whose::Guests => guest::read(GuestAddr(at))?,
+        });
+        let own = Marks(node_facts().frame_layout.each_ref().map(|it| it.load(Ordering::Relaxed)));
+        let Some(kept) = marks.bytes_for(own, FP_BYTES_MAX) else { return Ok(()) };
+        // SAFETY: the thread's own, and free since it has begun: a signal that comes from here on has a frame of this kernel's.
+        let room = unsafe { &raw mut (*thread.resumable.get()).fp.0 };
+        // SAFETY: as above; the marks say that the shim's has so many bytes, which may be there already.
+        unsafe {
+            match whose {
+                Whose::Shims => core::ptr::copy(from as *const u8, room.cast(), kept),
+                Whose::Guests => guest::read_bytes(GuestAddr(from), &mut (&mut *room)[..kept])?,
+            }
+            xsave::convert(&mut *room, kept, own, rights_at().is_some());
+        }
+        self.regs.fpstate = room as u64;
+        Ok(())
+    }
+
     /// Copies the context and its extended state to a place of the shim's own.
     ///
     /// # Safety
@@ -221,6 +256,13 @@ impl Context {
         }
         Ok(())
     }
+}
+
+/// In whose memory the extended state of a context lies.
+#[derive(Clone, Copy)]
+pub(crate) enum Whose {
+    Shims,
+    Guests,
 }
 
 /// Extended state, aligned as the processor wants it.

@@ -1,6 +1,7 @@
 //! Mapping calls that name memory of the reserved range, which is not the guest's: it cannot be unmapped, and to the
 //! guest nothing is mapped there. And what marks memory, which a move has to know.
 
+use crate::baseline::{self, Cause};
 use crate::calls::Answer;
 use crate::doorbell::ring;
 use crate::guest::{self, GuestAddr};
@@ -91,8 +92,12 @@ fn guard(args: [u64; 6]) -> Result<u64, Errno> {
 /// [`Class::Remapping`](dunix_shim_core::table::Class::Remapping), shmat(2), or one that [`leaves_mark`]s.
 pub(crate) fn try_handle(number: u64, args: [u64; 6]) -> Option<Answer> {
     const MADV_WIPEONFORK: u32 = 18;
+    const SHM_EXEC: u64 = 0o100_000;
     if number == nr::MADVISE && host::uint_arg(args[2]) == MADV_WIPEONFORK {
         IS_WIPED.store(true, Ordering::Relaxed);
+    }
+    if number == nr::SHMAT && args[2] & SHM_EXEC != 0 {
+        baseline::leave(Cause::Code);
     }
     if number == nr::MMAP {
         super::fence::expect(args);

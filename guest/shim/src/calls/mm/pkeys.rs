@@ -4,6 +4,7 @@
 
 use crate::arch::frame::Context;
 use crate::arch::keys;
+use crate::baseline::{self, Cause};
 use crate::calls::Answer;
 use crate::host;
 use core::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -16,6 +17,7 @@ static HAS_ASKED: AtomicBool = AtomicBool::new(false);
 
 /// pkey_alloc(2), which changes the caller's rights and so has to be its own call.
 pub(super) fn allocate() -> Answer {
+    baseline::leave(Cause::Keys);
     if RIGHTS_AT.load(Ordering::Relaxed) == 0 {
         RIGHTS_AT.store(keys::place_in_frames(), Ordering::Relaxed);
     }

@@ -12,6 +12,7 @@ use super::dev_pts;
 use super::proc_exe::DELETED;
 use crate::arch::frame::Context;
 use crate::arch::gadget::NOT_BEGUN;
+use crate::baseline;
 use crate::calls::fs::path::{self, Path};
 use crate::calls::fs::{getcwd, status};
 use crate::calls::io::descriptor;
@@ -25,7 +26,9 @@ use crate::doorbell::ring;
 use crate::host;
 use crate::park;
 use crate::thread::Thread;
-use dunix_guest_abi::doorbell::{OP_DESCRIBE, PATH_BYTES, PROC_LISTS, PROCESS_FILES};
+use dunix_guest_abi::doorbell::{
+    OP_DESCRIBE, PATH_BYTES, PROC_LISTS, PROC_PROCESSORS, PROCESS_FILES,
+};
 use dunix_shim_core::fcntl::O_ACCMODE;
 use dunix_shim_core::proc_path::{self, ProcPath};
 use dunix_shim_core::stat::{FileType, Stat};
@@ -44,6 +47,12 @@ pub(crate) fn try_handle(
 ) -> Option<Answer> {
     let opens = matches!(number, nr::OPEN | nr::OPENAT);
     if opens && let Some(name) = proc_path::list(path, &PROC_LISTS) {
+        return open_list(thread, context, call, at, name);
+    }
+    if opens
+        && baseline::is_within()
+        && let Some(name) = proc_path::list(path, &[PROC_PROCESSORS])
+    {
         return open_list(thread, context, call, at, name);
     }
     let own = thread.process().pid();

@@ -6,7 +6,7 @@
 //! Of a child with its own memory, which may be at any node by then, the daemon tells that.
 
 use super::{first_thread, pidfd};
-use crate::arch::frame::Context;
+use crate::arch::frame::{Context, Whose};
 use crate::arch::gadget::NOT_BEGUN;
 use crate::arch::switch::{self, Clone};
 use crate::arch::syscall;
@@ -443,7 +443,20 @@ extern "C" fn sharing_child_main(start: u64) -> ! {
         wake(&thread.vfork_word);
     }
     // SAFETY: prepared by the parent.
-    unsafe { switch::resume(&raw const (*thread.resumable.get()).frame) }
+    unsafe { begin(thread) }
+}
+
+/// Has a new thread go on where its maker has called.
+///
+/// # Safety
+/// It is the calling thread, and its context is [prepared](prepare_context).
+unsafe fn begin(thread: &Thread) -> ! {
+    // SAFETY: forwarded from the caller.
+    unsafe {
+        let frame = &raw mut (*thread.resumable.get()).frame;
+        (*frame).context.fit(thread, Whose::Shims);
+        switch::resume(frame)
+    }
 }
 
 fn wake(word: &core::sync::atomic::AtomicU32) {
@@ -517,5 +530,5 @@ extern "C" fn thread_main(thread: u64) -> ! {
     // A freeze may have counted the threads before this one began.
     park::if_asked(thread, SigSet::EMPTY);
     // SAFETY: prepared by the parent.
-    unsafe { switch::resume(&raw const (*thread.resumable.get()).frame) }
+    unsafe { begin(thread) }
 }
