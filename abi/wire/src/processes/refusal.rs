@@ -202,6 +202,10 @@ impl Refusal {
     /// The names of those by which the move itself has ended the process.
     pub const LOSING: [&str; 2] = [Refusal::LostPages.name(), Refusal::LostWithTarget.name()];
 
+    /// The names of those for which the target is to blame: another node may take the process.
+    pub const OF_TARGET: [&str; 5] =
+        ["kernel-differs", "build-differs", "processor-differs", "target-full", "little-memory"];
+
     /// The names of those that [pass](Refusal::is_passing).
     pub const PASSING: [&str; 8] = [
         "starting",

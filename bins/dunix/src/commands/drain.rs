@@ -10,8 +10,9 @@ use crate::{
     cli::DrainArgs,
 };
 use dunix_admin_api::{NodeInfo, NodeState, ProcessInfo, ProcessState, VolumeInfo, VolumeRequest};
-use dunix_ids::Pid;
+use dunix_ids::{NodeId, Pid};
 use std::{
+    cmp::Reverse,
     io::Write,
     time::{Duration, Instant},
 };
@@ -22,6 +23,9 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 /// How often it is looked for programs that come all the same; some may be sent there by name.
 const LATE_MAX: u32 = 10;
+
+/// So many further nodes are asked for a tree that one declines.
+const OTHERS_MAX: usize = 4;
 
 /// Empties the node, or lets it take programs again.
 pub async fn run(fabric: &Fabric, args: &DrainArgs) -> Result<(), Failure> {
@@ -57,8 +61,8 @@ async fn drain(fabric: &Fabric, args: &DrainArgs) -> Result<(), Failure> {
         let there = processes.iter().filter(|one| one.node == id);
         there.filter(|one| one.state != ProcessState::Zombie).map(|one| one.pid).collect()
     };
-    let how = How { safe: args.safe, wait: true, json: args.json };
-    let mut place = async |count: usize| places.deal(fabric, count).await;
+    let how = How { safe: args.safe, wait: true, json: args.json, others_max: OTHERS_MAX };
+    let mut place = async |trees: &[Vec<String>]| places.deal(fabric, id, trees).await;
     let mut moved = move_all(fabric, how, of_node, &mut place).await;
     let mut node = settled(fabric, &meant).await?;
     for _ in 0..LATE_MAX {
@@ -192,8 +196,13 @@ impl Places {
         Places(open.map(place).collect())
     }
 
-    /// Nodes for so many trees, of those that take them now: another one may be emptied at the same time.
-    async fn deal(&mut self, fabric: &Fabric, count: usize) -> Result<Vec<String>, Failure> {
+    /// A node for each tree, which some may have declined, of those that take any now: another one may be emptied at the same time.
+    async fn deal(
+        &mut self,
+        fabric: &Fabric,
+        from: NodeId,
+        trees: &[Vec<String>],
+    ) -> Result<Vec<String>, Failure> {
         let nodes = client::nodes(fabric).await?;
         let mut open = Places::of(&nodes).0;
         if open.is_empty() {
@@ -210,12 +219,20 @@ impl Places {
             self.0.iter().find(|known| known.0 == place.0).cloned().unwrap_or(place)
         };
         self.0 = open.into_iter().map(as_dealt).collect();
-        Ok((0..count).map(|_| self.next()).collect())
+        let own = nodes.iter().find(|node| node.id == from).map(|node| &node.greatest_baseline);
+        let promise = |name: &str| {
+            let node = NodeInfo::find(&nodes, name)?;
+            Some((Some(&node.greatest_baseline) == own, node.memory_bytes_free))
+        };
+        Ok(trees.iter().map(|declined| self.next(declined, promise)).collect())
     }
 
-    /// The least busy one, which counts as busier by a program from now on.
-    fn next(&mut self) -> String {
-        let least = self.0.iter_mut().min_by_key(|(_, load, cpus)| (*load + 1000) * 1000 / *cpus);
+    /// The least busy one; for who was declined, that of the others which promises most. It counts as busier by a program from now on.
+    fn next<T: Ord>(&mut self, declined: &[String], promise: impl Fn(&str) -> T) -> String {
+        let least = self.0.iter_mut().min_by_key(|(node, load, cpus)| {
+            let promise = (!declined.is_empty()).then(|| Reverse(promise(node)));
+            (declined.contains(node), promise, (load + 1000) * 1000 / cpus)
+        });
         least.map_or_else(String::new, |(node, load, _)| {
             *load += 1000;
             node.clone()
@@ -232,7 +249,15 @@ mod tests {
         let places = [("1", 0, 1000), ("2", 0, 3000)];
         let mut places =
             Places(places.map(|(node, load, cpus)| (node.to_owned(), load, cpus)).into());
-        let dealt: Vec<String> = (0..8).map(|_| places.next()).collect();
+        let dealt: Vec<String> = (0..8).map(|_| places.next(&[], str::to_owned)).collect();
         assert_eq!(dealt.iter().filter(|node| *node == "2").count(), 6, "{dealt:?}");
+    }
+
+    #[test]
+    fn who_was_declined_goes_where_he_may_fit() {
+        let places = [("1", 0), ("2", 9000), ("3", 0)];
+        let mut places = Places(places.map(|(node, load)| (node.to_owned(), load, 1000)).into());
+        assert_eq!(places.next(&["3".into()], str::to_owned), "2");
+        assert_eq!(places.next(&["3".into(), "2".into()], str::to_owned), "1");
     }
 }

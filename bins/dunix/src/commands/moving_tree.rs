@@ -3,6 +3,7 @@
 //! ```text
 //! list them --> move what is new, each tree of a node as one --> list them again, until nothing is new
 //!                  |-- refused for now: once more, some rounds long
+//!                  |-- by the target: to another node, if there is a choice
 //!                  `-- for good: its top alone, then what is below; who stays is told
 //! ```
 //! What moves as one takes its pipes along. What they fork meanwhile is found by a later look.
@@ -55,6 +56,8 @@ pub(super) struct How {
     pub(super) safe: bool,
     pub(super) wait: bool,
     pub(super) json: bool,
+    /// So many further nodes are asked for a tree that one declines.
+    pub(super) others_max: usize,
 }
 
 /// How far it is.
@@ -62,6 +65,8 @@ pub(super) struct How {
 struct Progress {
     /// Tops of trees that do not move as one.
     apart: BTreeSet<Pid>,
+    /// The nodes that do not take a tree, by its top.
+    declined: BTreeMap<Pid, Vec<String>>,
     /// They run where they are to, or are no more.
     done: BTreeSet<Pid>,
     stay: BTreeMap<Pid, MoveRefused>,
@@ -71,16 +76,18 @@ struct Progress {
 
 /// Moves the tree; succeeds if all of it runs at the target.
 pub(super) async fn run(fabric: &Fabric, args: &MoveArgs) -> Result<(), Failure> {
-    let how = How { safe: args.safe, wait: !args.no_wait, json: args.json };
+    let how = How { safe: args.safe, wait: !args.no_wait, json: args.json, others_max: 0 };
     let find = |processes: &[ProcessInfo]| tree(processes, args.pid);
-    let place = async |count: usize| Ok::<_, Failure>(vec![args.node.clone(); count]);
+    let place =
+        async |trees: &[Vec<String>]| Ok::<_, Failure>(vec![args.node.clone(); trees.len()]);
     if move_all(fabric, how, find, place).await? {
         return Ok(());
     }
     Err(Failure::failed(format!("no process {}; see dunix ps", args.pid)))
 }
 
-/// Moves all that `find` finds, so many trees at a time to the nodes that `place` says, until there is nothing left. Returns whether there was anything.
+/// Moves all that `find` finds, until there is nothing left. `place` says a node for each of some trees, and is told which ones have declined
+/// that. Returns whether there was anything.
 ///
 /// # Errors
 /// Names who stays, and why.
@@ -88,7 +95,7 @@ pub(super) async fn move_all(
     fabric: &Fabric,
     how: How,
     find: impl Fn(&[ProcessInfo]) -> Vec<Pid>,
-    mut place: impl AsyncFnMut(usize) -> Result<Vec<String>, Failure>,
+    mut place: impl AsyncFnMut(&[Vec<String>]) -> Result<Vec<String>, Failure>,
 ) -> Result<bool, Failure> {
     let mut progress = Progress::default();
     for look in 0..LOOKS_MAX {
@@ -100,14 +107,15 @@ pub(super) async fn move_all(
             return progress.judge().map(|()| look > 0);
         }
         for some in tops(&processes, &found).chunks(AT_ONCE) {
-            let nodes = place(some.len()).await?;
+            let declined = |pid| progress.declined.get(pid).cloned().unwrap_or_default();
+            let nodes = place(&some.iter().map(declined).collect::<Vec<_>>()).await?;
             let request = |(pid, node): (Pid, String)| {
                 let company = company(look < TOGETHER_MAX && !progress.apart.contains(&pid));
                 MoveRequest { pid, node, safe: how.safe, wait: how.wait, pins: false, company }
             };
             let requests: Vec<MoveRequest> = some.iter().copied().zip(nodes).map(request).collect();
             for (request, outcome) in move_some(fabric, &requests).await? {
-                progress.note(&request, outcome, how.json)?;
+                progress.note(&request, outcome, how)?;
             }
         }
         if !progress.later.is_empty() {
@@ -238,7 +246,7 @@ impl Progress {
         &mut self,
         request: &MoveRequest,
         outcome: MoveOutcome,
-        json: bool,
+        How { json, others_max, .. }: How,
     ) -> std::io::Result<()> {
         let (pid, mut stdout) = (request.pid, std::io::stdout());
         match &outcome {
@@ -250,6 +258,14 @@ impl Progress {
                 self.stay.insert(pid, refused.clone());
             }
             MoveOutcome::Refused(refused) if !refused.gone && refused.reason != "already-there" => {
+                let mut declined = self.declined.remove(&pid).unwrap_or_default();
+                let is_targets = Refusal::OF_TARGET.contains(&refused.reason.as_str());
+                // One that is asked again was the last one.
+                if is_targets && declined.len() < others_max && !declined.contains(&request.node) {
+                    declined.push(request.node.clone());
+                    self.declined.insert(pid, declined);
+                    return Ok(());
+                }
                 if request.company == Company::Family {
                     self.apart.insert(pid);
                     return Ok(());
@@ -334,6 +350,26 @@ mod tests {
         assert_eq!(told("already-there", false, false), None);
         assert_eq!(told("for-good", false, true), None);
         assert!(told("for-good", false, false).is_some());
+    }
+
+    #[test]
+    fn who_is_declined_stays_only_when_no_other_node_is_left() {
+        let stays_after = |reason: &str, nodes: &[&str]| {
+            let how = How { safe: false, wait: true, json: false, others_max: 2 };
+            let mut progress = Progress::default();
+            nodes.iter().position(|node| {
+                let (pid, node, company) = (Pid::INIT, (*node).to_owned(), Company::Sharers);
+                let request =
+                    MoveRequest { pid, node, safe: false, wait: true, pins: false, company };
+                let refused =
+                    MoveRefused { reason: reason.into(), message: "".into(), gone: false };
+                progress.note(&request, MoveOutcome::Refused(refused), how).unwrap();
+                progress.judge().is_err()
+            })
+        };
+        assert_eq!(stays_after("processor-differs", &["1", "2", "3", "4"]), Some(2));
+        assert_eq!(stays_after("little-memory", &["1", "1", "1"]), Some(1));
+        assert_eq!(stays_after("too-large", &["1", "2"]), Some(0));
     }
 
     #[test]
