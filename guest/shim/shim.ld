@@ -11,8 +11,9 @@ PROVIDE(rust_eh_personality = 0);
 SECTIONS
 {
   . = 0x567f00000000;
-  .vdso : { KEEP(*(.vdso)) *(.cpuid) . = ALIGN(4096); } :text
+  .vdso : { KEEP(*(.vdso)) KEEP(*(.clocks)) *(.cpuid) . = ALIGN(4096); } :text
   ASSERT(. == 0x567f00001000, "the vDSO is one page")
+  ASSERT(dunix_vdso_way == 0x567f00000800, "the vDSO's stubs lead to the end of its image")
   .points : { KEEP(*(.points)) } :text
   /* The kernel maps 64 KiB for a fault, after every exec and in every child: so what every process runs lies together. */
   .rodata : { *(.rodata .rodata.*) *(.got .got.*) *(.data.rel.ro .data.rel.ro.*) } :text
@@ -20,7 +21,7 @@ SECTIONS
     /* From a fork to the child's end: within the first 64 KiB. */
     *(.text.start .text.gadget .text.fast .text.switch .text.mem .text.copy .text.*6signal5entry* .text.*4veil3set* .text.*5calls8dispatch* .text.*5calls6handle*)
     *(.text.*5calls11handle_with* .text.*5calls13dispatch_* .text.*5calls8conclude* .text.*11may_concern* .text.*6use_of* .text.*core5paths2of* .text.*15leave_if_remote* .text.*dunix_shim6filter8may_trap*)
-    *(.text.*4fork5clone* .text.*4fork8dispatch* .text.*4fork11start_child* .text.*4exit10exit_group* .text.*6robust7release* .text.*4park8if_asked*)
+    *(.text.*4fork5clone* .text.*4fork8dispatch* .text.*4fork11start_child* .text.*4exit10exit_group* .text.*6robust7release* .text.*4park8if_asked* .text.*13park_if_asked*)
     *(.text.*5guest11write_bytes* .text.*5guest5fetch* .text.*4fast6is_hot* .text.*5quick4rule* .text.*5arena7slot_of* .text.*12tail_of_trap*)
     /* From there to an exec: within the second. */
     *(.text.*dunix_shim5guest* .text.*dunix_shim7process* .text.*dunix_shim8children* .text.*dunix_shim8siblings* .text.*dunix_shim4fast* .text.*dunix_shim4host*)
@@ -29,7 +30,7 @@ SECTIONS
     *(.text.*9RemoteFds8may_have* .text.*6Grants10forget_all* .text.*10descriptor11note_closed* .text.*4fork5start* .text.*12try_give_way* .text.*13finish_parent*)
     *(.text.*4copy7between* .text.*6remote5takes* .text.*11has_settled* .text.*6socket11is_question* .text.*6socket14ask_connection*)
     /* From an exec to the program's own code. */
-    *(.text.*dunix_shim4boot* .text.*dunix_shim6thread* .text.*dunix_shim6signal* .text.*dunix_shim5stack* .text.*dunix_shim7rewrite* .text.*core4vdso* .text.*core7rewrite*)
+    *(.text.*dunix_shim4boot* .text.*dunix_shim4vdso4l* .text.*dunix_shim6thread* .text.*dunix_shim6signal* .text.*dunix_shim5stack* .text.*dunix_shim7rewrite* .text.*core4vdso* .text.*core7rewrite*)
     *(.text.*dunix_shim4load* .text.*5calls5quick* .text.*dunix_shim6filter* .text.*10remote_fds* .text.*14note_directory* .text.*5calls2mm6spread* .text.*8Iterator4find*)
     *(.text.*10descriptor11note_opened* .text.*7rewound5Texts* .text.*5calls2fs6status* .text.*5calls4task3ids* .text.*5calls2fs10renumbered* .text.*10is_at_home* .text.*9add_usage* .text.*9may_be_it* .text.*12may_be_owner*)
     *(.text.*5calls2fs4path10try_handle* .text.*5calls2fs4path8is_plain* .text.*5calls2fs4path13path_argument* .text.*14special_folder* .text.*17may_begin_process*)

@@ -22,7 +22,9 @@ pub struct NodeInfo {
     pub plain_text: bool,
     /// CPUs that it may use, in thousandths.
     pub cpus_milli: u32,
-    /// The greatest baseline that they have, such as `x86-64-v3,aes`; empty if it does not answer.
+    /// The release of its kernel (uname(2)); empty if it does not answer.
+    pub kernel: String,
+    /// The greatest baseline that its processors have, such as `x86-64-v3,aes`; empty if it does not answer.
     pub greatest_baseline: String,
     /// The one that its programs are shown, if any.
     pub baseline: Option<String>,

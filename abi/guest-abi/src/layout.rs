@@ -8,6 +8,7 @@
 //! 0x567f_001E_0000  per-thread states           THREADS_START..THREADS_END
 //! 0x567f_5000_0000  script region               SCRIPT_START..SCRIPT_END
 //! 0x567f_5010_0000  stacks of an arrival        ARRIVAL_STACKS..ARRIVAL_END
+//! 0x567f_6000_0000  another kernel's vDSO       KERNEL_PAGES
 //! 0x5680_0000_0000  end of the reserved range   END
 //! ```
 //! All that a process of one thread has lies in the first 2 MiB, which one page of the kernel's page tables covers: each
@@ -75,3 +76,5 @@ pub const ARRIVAL_STACKS: u64 = SCRIPT_END;
 /// End of these stacks.
 pub const ARRIVAL_END: u64 =
     ARRIVAL_STACKS + crate::moving::ARRIVAL_STACKS_MAX * crate::moving::ARRIVAL_STACK_BYTES;
+/// Where the host's vDSO and its data are in a process that has come from another kernel.
+pub const KERNEL_PAGES: core::ops::Range<u64> = BASE + 0x6000_0000..BASE + 0x6100_0000;

@@ -109,6 +109,9 @@ pub const PARK_AIO: u32 = 1 << 6;
 /// The process has seen no more of any processor than its node's baseline.
 pub const PARK_BASELINE: u32 = 1 << 7;
 
+/// The thread has called the host's vDSO and not come back: it is in the handler of a signal that has met it there, or has jumped out of one.
+pub const PARK_IN_VDSO: u32 = 1 << 8;
+
 /// Words of a mask of NUMA nodes: no kernel has more nodes than they have bits.
 pub const NUMA_MASK_WORDS: usize = 16;
 /// `maxnode` of such a mask (mbind(2)): kernels take one bit less than they are told.
@@ -175,7 +178,7 @@ pub const SCRIPT_CLONE: u64 = 1 << 32;
 /// Makes the calling thread, which is in arrival mode, the parked one whose [`ParkRecord`] is at
 /// `args[0]`: FS and GS bases, the word cleared at its end, rseq, signal stack; then it leaves the
 /// arrival stack. `args[1]` = `RESUME_*` bits, `args[2]` = where the
-/// [`HIGH_FD_WORDS`](crate::doorbell::HIGH_FD_WORDS) are that go with the header's `remote_fds`, or 0. Must be the thread's last call. If it fails, the
+/// [`HIGH_FD_WORDS`](crate::doorbell::HIGH_FD_WORDS) are that go with the header's `remote_fds`, or 0; `args[3]` = where the host's vDSO is, or 0. Must be the thread's last call. If it fails, the
 /// thread stays in arrival mode.
 pub const SCRIPT_RESUME: u64 = (1 << 32) + 1;
 /// Starts the timer `ITIMER_REAL` (setitimer(2)) so that it expires at an instant: `args[0]` = nanoseconds
@@ -194,6 +197,6 @@ pub const SCRIPT_AWAIT_REQUESTS: u64 = (1 << 32) + 4;
 /// by which the daemon knows it, and goes on as after `START_ARRIVAL`; it ends if it is refused. The result is its host PID. Must be the script's last call.
 pub const SCRIPT_FORK: u64 = (1 << 32) + 5;
 /// In [`SCRIPT_RESUME`]'s `args[1]`, for one of the threads: also
-/// applies the header's `slot`, `flags` and `remote_fds`, installs the signal actions and makes the contexts of io_setup(2). Their rings, the shim's data
+/// applies the header's `slot`, `flags` and `remote_fds`, links the vDSO, installs the signal actions and makes the contexts of io_setup(2). Their rings, the shim's data
 /// and the states of all threads must be in place before.
 pub const RESUME_PROCESS: u64 = 1 << 0;

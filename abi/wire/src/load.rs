@@ -4,6 +4,7 @@
 //! first; the cost does not grow with the fabric. An entry that decides something is asked for
 //! afresh, with a reservation.
 
+use crate::processes::kernel::Series;
 use crate::processes::processor::Processor;
 use alloc::vec::Vec;
 use dunix_ids::NodeId;
@@ -57,8 +58,8 @@ pub enum LoadMessage {
     Release(u64),
     /// Please send a window soon: the sender has no room and is about to look for some.
     Ask,
-    /// What the sender's processors can do; the first such is answered in kind.
-    Processor(Processor),
+    /// What the sender's processors and kernel can do; the first such is answered in kind.
+    Machine(Processor, Series),
 }
 
 /// A call: how busy are you? The callee holds a place for the caller for [`RESERVATION_MS`].

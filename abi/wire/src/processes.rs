@@ -11,6 +11,7 @@
 //! [`encode`](crate::encode).
 
 pub mod image;
+pub mod kernel;
 pub mod limits;
 pub mod moving;
 pub mod names;

@@ -33,7 +33,7 @@ use dunix_transport::{Handler, Mesh, MeshStream, PeerEvent, Responder, beat};
 use dunix_wire::{
     Malformed, Topic,
     load::{LoadEntry, LoadMessage, Probe, Probed},
-    processes::processor::Processor,
+    processes::{kernel::Series, processor::Processor},
 };
 use reservations::Reservations;
 use sample::Sampler;
@@ -66,6 +66,7 @@ struct Shared {
     processor: Processor,
     /// What those need of one who are within this node's baseline.
     baseline: Processor,
+    series: Series,
     state: Mutex<State>,
     /// Held while peers are asked for a child.
     child_turn: tokio::sync::Mutex<()>,
@@ -98,7 +99,7 @@ impl Load {
     /// Begins to measure and to exchange; needs a tokio runtime. Ends when the last clone is dropped.
     #[must_use]
     pub fn start(mesh: Mesh, config: SampleConfig) -> Load {
-        let (weights, processor) = (Weights::DEFAULT, config.processor);
+        let (weights, processor, series) = (Weights::DEFAULT, config.processor, config.series);
         let baseline = config.baseline.map_or(processor, |baseline| baseline.needs(&processor));
         let state = State {
             sampler: Sampler::new(config),
@@ -118,7 +119,8 @@ impl Load {
             is_open: false,
         };
         let (state, child_turn) = (Mutex::new(state), tokio::sync::Mutex::new(()));
-        let shared = Arc::new(Shared { mesh, weights, processor, baseline, state, child_turn });
+        let shared =
+            Arc::new(Shared { mesh, weights, processor, baseline, series, state, child_turn });
         let handler = LoadHandler { shared: Arc::downgrade(&shared) };
         shared.mesh.register(Topic::Load, Arc::new(handler));
         tokio::spawn(exchange(Arc::downgrade(&shared)));
@@ -205,8 +207,9 @@ impl Shared {
                 }
             }
             LoadMessage::Release(reservation) => state.reservations.release(reservation),
-            LoadMessage::Processor(theirs) => {
+            LoadMessage::Machine(theirs, series) => {
                 let fits = match [&self.processor, &self.baseline].map(|it| theirs.lacks(it)) {
+                    _ if series < self.series => Seen::Nothing,
                     [None, _] => Seen::All,
                     [_, None] => Seen::Baseline,
                     _ => Seen::Nothing,
@@ -229,7 +232,11 @@ impl Shared {
             return;
         }
         // A peer that cannot be reached is about to be forgotten.
-        let _ = self.mesh.send(to, Topic::Load, LoadMessage::Processor(self.processor).encode());
+        let _ = self.mesh.send(
+            to,
+            Topic::Load,
+            LoadMessage::Machine(self.processor, self.series).encode(),
+        );
     }
 
     /// Sends this node's own entry to a peer.

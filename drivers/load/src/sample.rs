@@ -12,6 +12,7 @@ use crate::memory::{Memory, MemoryLimit};
 use dunix_linux::cpu_clocks::thread_time;
 use dunix_linux::idlers::{Idlers, REST};
 use dunix_placement::yielding_centi;
+use dunix_wire::processes::kernel::Series;
 use dunix_wire::processes::processor::{Baseline, Processor};
 use std::{
     fs::{self, File},
@@ -45,6 +46,8 @@ pub struct SampleConfig {
     pub processor: Processor,
     /// What programs are shown of that; `None`: all.
     pub baseline: Option<Baseline>,
+    /// Of its kernel.
+    pub series: Series,
     /// `cpu.stat` of the control group of its programs (cgroups(7)): while that stands still, none of them is looked at.
     pub cpu_statistics: Option<File>,
     /// Where `/proc` of the node's PID namespace is; `None`: `/proc`.

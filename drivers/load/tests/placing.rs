@@ -82,11 +82,21 @@ async fn start(segment: &Segment, samples: [SampleConfig; 3]) -> (Vec<(Mesh, Loa
 
 #[tokio::test]
 async fn what_has_begun_is_not_sent_to_a_lesser_processor() {
+    what_has_begun_avoids_the_second(|sample| sample.processor.features = 1).await;
+}
+
+#[tokio::test]
+async fn nor_to_an_earlier_kernel() {
+    what_has_begun_avoids_the_second(|sample| sample.series = (6, 12)).await;
+}
+
+/// The two other nodes are made better so.
+async fn what_has_begun_avoids_the_second(improve: fn(&mut SampleConfig)) {
     let segment = Segment::new(3);
     let processes = [("full", 9), ("older", 0), ("alike", 3)];
     let processes = processes.map(|(name, running)| Processes::new(name, running));
     let mut samples = processes.each_ref().map(Processes::config);
-    (samples[0].processor.features, samples[2].processor.features) = (1, 1);
+    samples.iter_mut().step_by(2).for_each(improve);
     let (loads, runtimes) = start(&segment, samples).await;
     let load = &loads[0].1;
     let new = load.confirm(NodeId(2), &Program::default()).await.0.node;

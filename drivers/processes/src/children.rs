@@ -400,7 +400,7 @@ fn is_lasting(refusal: &Refusal) -> bool {
             | Refusal::Descriptor { .. }
             | Refusal::KernelState { .. }
             | Refusal::TooLarge { .. }
-            | Refusal::KernelDiffers
+            | Refusal::KernelDiffers { .. }
             | Refusal::BuildDiffers
             | Refusal::ProcessorDiffers { .. }
     )

@@ -13,6 +13,7 @@ use dunix_linux::Errno;
 use dunix_linux::description_locks::{LockAct, PartLock};
 use dunix_placement::{ChildDid, NodeLoad};
 use dunix_transport::Mesh;
+use dunix_wire::processes::kernel::Kernel;
 use dunix_wire::processes::processor::{Baseline, Processor};
 use dunix_wire::processes::{SharedName, resident::HeldLock};
 use rustix::fs::OFlags;
@@ -39,6 +40,8 @@ pub struct ProcessesConfig {
     pub store: Option<Arc<dyn Store>>,
     /// What this node's processors can do.
     pub processor: Processor,
+    /// What it [runs on](crate::own_kernel).
+    pub kernel: Kernel,
     /// What programs are shown of that; `None`: all.
     pub baseline: Option<Baseline>,
     /// The way to the other nodes; `None`: this node is alone.

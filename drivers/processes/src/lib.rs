@@ -58,7 +58,7 @@ pub use dunix_proc_table::KillTarget;
 pub use dunix_wire::processes::limits::Subject;
 pub use inspect::{Place, ProcessDetails, ProcessEvent};
 pub use launch::LaunchError;
-pub use moving::{Asker, Checkpoint, RestoreError, RestoreSpec};
+pub use moving::{Asker, Checkpoint, RestoreError, RestoreSpec, own_kernel};
 pub use node::RootEnd;
 pub use ops::FilePrivileges;
 pub use run::{RunError, RunHandle, RunSpec};

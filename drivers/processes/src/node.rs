@@ -39,6 +39,7 @@ use dunix_limits::Room;
 use dunix_linux::capabilities::is_lent;
 use dunix_proc_table::{Effect, HostTarget, KillTarget, ProcTable, Token};
 use dunix_transport::Mesh;
+use dunix_wire::processes::kernel::Kernel;
 use dunix_wire::processes::processor::{Baseline, Processor};
 use dunix_wire::processes::resident::Privileges;
 use dunix_wire::processes::{Answer, Credentials, Errno, ExitStatus, MoveId, Rusage};
@@ -74,6 +75,7 @@ pub(crate) struct Node {
     pub(crate) ids_base: u32,
     pub(crate) policy: Arc<dyn Policy>,
     pub(crate) processor: Processor,
+    pub(crate) kernel: Kernel,
     pub(crate) baseline: Option<Baseline>,
     pub(crate) sites: crate::baseline::Sites,
     pub(crate) nursery: Nursery,
@@ -150,7 +152,6 @@ pub(crate) struct Node {
     pub(crate) oom_kills: OomKills,
     /// Names this node's build of the shim.
     pub(crate) shim_name: OnceLock<u64>,
-    pub(crate) kernel_name: OnceLock<u64>,
     /// The namespaces in which guests begin, as links say which they are.
     pub(crate) guests_namespaces: OnceLock<Vec<Vec<u8>>>,
     /// What files about processes tell of this node.
@@ -400,6 +401,7 @@ impl Node {
             ids_base: config.ids_base,
             policy: config.policy,
             processor: config.processor,
+            kernel: config.kernel,
             baseline: config.baseline,
             sites: Default::default(),
             nursery: Nursery::default(),
@@ -447,7 +449,6 @@ impl Node {
             oom_kills: OomKills::new(config.memory_events),
             shim_name: OnceLock::new(),
             guests_namespaces: OnceLock::new(),
-            kernel_name: OnceLock::new(),
             proc_facts: OnceLock::new(),
             arrivals: Mutex::default(),
             held_calls: HeldCalls::default(),

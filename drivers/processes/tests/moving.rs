@@ -9,6 +9,7 @@ mod harness;
 use dunix_ids::Pid;
 use dunix_processes::{Asker, KillTarget, Processes, RestoreSpec, StayHere};
 use dunix_wire::checkpoint::{CheckpointWish, CheckpointWord};
+use dunix_wire::processes::kernel::Kernel;
 use dunix_wire::processes::processor::Processor;
 use dunix_wire::processes::{self as wire, ExitStatus, Refusal};
 use fabric::Place;
@@ -26,16 +27,18 @@ fn main() {
     // The third one is there for a majority when the first dies.
     fabric::with_nodes(
         4,
-        // The last one's processors have a feature more, which is not in the baseline of the last two.
+        // The last one's processors have a feature more, which is not in the baseline of the last two. Those have another kernel.
         |node| harness::Nature {
             processor: Processor { features: (node.0 == 4).into(), ..Processor::default() },
             baseline: (node.0 >= 3).then(|| "x86-64".parse().unwrap()),
+            kernel: Kernel { fingerprint: (node.0 >= 3).into(), ..Kernel::default() },
             ..harness::Nature::with(StayHere)
         },
         async |places| {
             everything([&places[0].processes, &places[1].processes]).await;
             programs_go_to_no_lesser_processor(&places[0].processes, &places[3].processes).await;
             they_do_within_a_baseline([0, 2, 3].map(|at| &places[at].processes)).await;
+            clocks_are_read_with_any_kernel([0, 1, 2].map(|at| &places[at].processes)).await;
             // Without its founder a node would end what it runs, pages or not.
             lost_pages_kill(&places[1], &places[2]).await;
         },
@@ -310,6 +313,24 @@ async fn programs_go_to_no_lesser_processor(lesser: &Processes, better: &Process
     drop(guest.say);
     assert_eq!(guest.end.await.unwrap().status, ExitStatus::Exited(0));
     println!("ok: processors");
+}
+
+/// The third has another one. Nearly always a thread is in the kernel's code when it is asked to park.
+async fn clocks_are_read_with_any_kernel([one, two, three]: [&Processes; 3]) {
+    let program = compiled("../../../../guest/programs/reads_clocks.c", &[]);
+    let mut guest = Guest::start(one, &[&program]).await;
+    guest.expect("hold", "held").await;
+    let refusal = one.rehearse_move(guest.pid, three).await.err();
+    std::assert_matches!(refusal, Some(Refusal::KernelDiffers { .. }));
+    moves(guest.pid, [one, two], 1).await;
+    for [from, to] in [[two, three], [three, one], [one, two]].repeat(7) {
+        guest.expect("", "fine").await;
+        moves(guest.pid, [from, to], 1).await;
+    }
+    guest.expect("", "fine").await;
+    drop(guest.say);
+    assert_eq!(guest.end.await.unwrap().status, ExitStatus::Exited(0));
+    println!("ok: kernels");
 }
 
 /// Until it has been where it could see more, or has code of its own making.

@@ -1,6 +1,6 @@
 //! The image of the fabric's vDSO: an ELF shared object of half a page that C libraries and Go parse.
 //!
-//! Each function is a stub that jumps where a table says: to the host's own vDSO, or the shim's
+//! Each function is a stub that leads where a table says: to the host's own vDSO, or the shim's
 //! system call if the host has none. `PT_DYNAMIC` lies in the read-only segment (glibc 2.36
 //! ignores the image otherwise), and symbols carry the version `LINUX_2.6`.
 
@@ -53,7 +53,7 @@ pub struct Image {
 }
 
 impl Image {
-    /// Builds the image; function `i` goes on where word `i` at the address `table` says.
+    /// Builds the image; function `i` goes on behind its end, with the address of word `i` of `table` in `rax`.
     #[must_use]
     pub const fn build(table: u64) -> [u8; IMAGE_BYTES] {
         let mut image = Image { page: [0; IMAGE_BYTES], strings: 1 };
@@ -136,10 +136,11 @@ impl Image {
             self.put16(symbol + 6, 1);
             self.put64(symbol + 8, &[text as u64, STUB_BYTES as u64]);
             self.put16(AT_VERSYM + 2 * (index + 1), 2);
-            // mov rax, imm64; jmp [rax]
+            // mov rax, imm64; jmp rel32
             self.put16(text, 0xb848);
             self.put64(text + 2, &[table + 8 * index as u64]);
-            self.put16(text + 10, 0x20ff);
+            self.page[text + 10] = 0xe9;
+            self.put(text + 11, (IMAGE_BYTES - (text + 15)).to_le_bytes().split_at(4).0);
             // The bucket, or the link of the symbol before.
             self.put32(if index == 0 { AT_HASH + 8 } else { AT_HASH + 12 + 4 * index }, number);
             number += 1;

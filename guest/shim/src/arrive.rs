@@ -18,7 +18,7 @@ use crate::remote_fds::High;
 use crate::script::{self, Role};
 use crate::signal::{self, action};
 use crate::thread::Thread;
-use crate::{baseline, fast, filter, host, report};
+use crate::{baseline, fast, filter, host, report, vdso};
 use core::sync::atomic::Ordering;
 use dunix_guest_abi::doorbell::{OP_PARKED, OP_SCRIPT_CHILD, OP_SCRIPT_DONE, StartInfo};
 use dunix_guest_abi::layout::{ARRIVAL_END, ARRIVAL_STACKS};
@@ -104,7 +104,11 @@ pub(crate) fn resume(args: [u64; 6], then: park::Waiting, finish: impl FnOnce())
     // SAFETY: null, or words among the script's data.
     let high = unsafe { (args[2] as *const High).as_ref() };
     let outcome = restore_thread(thread, record).and_then(|()| {
-        if args[1] & RESUME_PROCESS == 0 { Ok(()) } else { restore_process(thread.process(), high) }
+        if args[1] & RESUME_PROCESS == 0 {
+            Ok(())
+        } else {
+            restore_process(thread.process(), high, args[3])
+        }
     });
     if let Err(error) = outcome {
         return error.as_result();
@@ -144,7 +148,8 @@ fn restore_thread(thread: &Thread, record: &ParkRecord) -> Result<(), Errno> {
 }
 
 /// What the node and the kernel keep of the process for the shim.
-fn restore_process(process: &Process, high: Option<&High>) -> Result<(), Errno> {
+fn restore_process(process: &Process, high: Option<&High>, hosts_vdso: u64) -> Result<(), Errno> {
+    vdso::link_anew(hosts_vdso);
     let header = script::header();
     process.slot.store(header.slot, Ordering::Relaxed);
     process.children.forget();

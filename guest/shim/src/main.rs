@@ -41,6 +41,7 @@ mod siblings;
 mod signal;
 mod stack;
 mod thread;
+mod vdso;
 
 #[panic_handler]
 fn panic(info: &core::panic::PanicInfo<'_>) -> ! {

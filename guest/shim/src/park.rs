@@ -21,8 +21,8 @@ use core::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use dunix_guest_abi::arena::SLOT_PARK;
 use dunix_guest_abi::doorbell::{OP_PARKED, OP_SCRIPT_DONE};
 use dunix_guest_abi::moving::{
-    PARK_AIO, PARK_BASELINE, PARK_BOUND, PARK_GUARDED, PARK_MARKED, PARK_SHARES_MEMORY,
-    PARK_STRICT, PARK_TILES, ParkRecord,
+    PARK_AIO, PARK_BASELINE, PARK_BOUND, PARK_GUARDED, PARK_IN_VDSO, PARK_MARKED,
+    PARK_SHARES_MEMORY, PARK_STRICT, PARK_TILES, ParkRecord,
 };
 use dunix_guest_abi::settings;
 use dunix_shim_core::futex::FUTEX_WAIT;
@@ -182,6 +182,7 @@ fn describe(thread: &Thread) -> *mut ParkRecord {
             | if crate::calls::has_tiles() { PARK_TILES } else { 0 }
             | if aio::has_contexts() { PARK_AIO } else { 0 }
             | if mempolicy::is_bound() { PARK_BOUND } else { 0 }
+            | if crate::vdso::is_entered(thread) { PARK_IN_VDSO } else { 0 }
             | if crate::baseline::is_within() { PARK_BASELINE } else { 0 },
         stack_pointer: 0,
         fs_base,

@@ -3,13 +3,11 @@
 //! The shim keeps the block and its strings, drops its own arguments, and changes the entries that
 //! describe the program.
 
-use crate::arch::start::plain_time_calls;
-use crate::host;
 use crate::load::Program;
-use core::sync::atomic::{AtomicU64, Ordering};
+use crate::{host, vdso};
 use dunix_guest_abi::layout;
 use dunix_shim_core::elf::{self, PAGE};
-use dunix_shim_core::{nr, vdso};
+use dunix_shim_core::nr;
 
 const AT_NULL: u64 = 0;
 const AT_PHDR: u64 = 3;
@@ -134,11 +132,7 @@ impl InitialStack {
     pub(crate) fn replace_vdso(&self) {
         let Some(at) = self.auxiliary(AT_SYSINFO_EHDR) else { return };
         // SAFETY: the entry's value; the kernel mapped its image there.
-        let targets = vdso_targets(unsafe { at.replace(layout::VDSO_START) });
-        host::set_clock(targets[0]);
-        for (entry, target) in VDSO_TARGETS.iter().zip(targets) {
-            entry.store(target, Ordering::Relaxed);
-        }
+        vdso::link(unsafe { at.replace(layout::VDSO_START) });
     }
 
     /// Has the vector say what holds at every node with this one's baseline.
@@ -226,36 +220,6 @@ impl InitialStack {
 fn string_at<'a>(address: u64) -> &'a [u8] {
     // SAFETY: texts of the initial block end with a zero and stay where they are.
     unsafe { core::ffi::CStr::from_ptr(address as *const core::ffi::c_char) }.to_bytes()
-}
-
-/// The fabric's vDSO, which the linker puts at [`layout::VDSO_START`].
-#[used]
-#[unsafe(link_section = ".vdso")]
-static VDSO: [u8; vdso::IMAGE_BYTES] = vdso::Image::build(layout::DATA_START);
-/// Where its functions go on; the first of the shim's data.
-#[used]
-#[unsafe(link_section = ".bss.vdso")]
-static VDSO_TARGETS: [AtomicU64; vdso::FUNCTIONS.len()] = [const { AtomicU64::new(0) }; _];
-
-fn vdso_targets(host_image: u64) -> [u64; vdso::FUNCTIONS.len()] {
-    let mut targets = plain_time_calls();
-    // SAFETY: the kernel maps at least one page there, headers first.
-    let head =
-        unsafe { core::slice::from_raw_parts(host_image as *const u8, host::to_usize(PAGE)) };
-    let Some(load) = elf::segment(&head[elf::HEADER_BYTES..]).filter(|s| s.kind == elf::PT_LOAD)
-    else {
-        return targets;
-    };
-    // SAFETY: the image's only loaded segment says how long it is.
-    let image = unsafe {
-        core::slice::from_raw_parts(host_image as *const u8, host::to_usize(load.bytes_memory))
-    };
-    for (target, name) in targets.iter_mut().zip(vdso::FUNCTIONS) {
-        if let Some(offset) = vdso::find(image, name) {
-            *target = host_image + offset;
-        }
-    }
-    targets
 }
 
 /// Old programs ask for an executable stack.

@@ -85,6 +85,8 @@ pub(crate) struct Thread {
     pub(crate) poked: Cell<bool>,
     /// The guest's call has waited, and a move has it begin anew in another way: a signal ends it all the same.
     pub(crate) has_waited: Cell<bool>,
+    /// Its calls of [the vDSO](crate::vdso) that have not come back; counted through GS.
+    pub(crate) vdso_calls: Cell<u32>,
     process: Cell<*const Process>,
     /// TID of the fabric (of the host when solo).
     pub(crate) tid: Cell<u32>,
@@ -226,6 +228,7 @@ impl Thread {
         thread.veil.store(VEILED.0, Ordering::Relaxed);
         thread.saved_mask.set(None);
         thread.poked.set(false);
+        thread.vdso_calls.set(0);
         thread.has_waited.set(false);
         thread.robust.set((0, 0));
         thread.clear_tid.set(0);

@@ -47,6 +47,7 @@ decodable! {
     wire::processes::moving: { MoveId Departure MoveMessage Package Member MoveWish MoveReport MoveRequest }
     wire::processes::names: { SharedName FifoWish ConnectWish UnboundSocket TerminalWish MemoryWish MemoryAct MemoryEntry IpcKind }
     wire::processes::pages: { PagesHeader }
+    wire::processes::kernel: { Kernel }
     wire::processes::processor: { Processor }
     wire::processes::procfs: { ProcQuestion ProcFile }
     wire::processes::record: {

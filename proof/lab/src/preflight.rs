@@ -1,13 +1,14 @@
 //! What a host must have for a lab, checked before anything is made.
 
 use dunix_linux::cgroup;
+use dunix_wire::processes::kernel::{Series, series_of};
 use rustix::process::{Resource, getrlimit};
 use std::fmt;
 use std::fs;
 use std::path::Path;
 
 /// The oldest kernel with all that is needed.
-const KERNEL_MIN: (u32, u32) = (6, 1);
+const KERNEL_MIN: Series = (6, 1);
 /// Descriptors that the owner needs apart from those for its nodes.
 const DESCRIPTORS_BASE: u64 = 64;
 /// Descriptors of the owner that a node costs (pidfds, lifeline, mounts, the installer's socket).
@@ -42,7 +43,7 @@ pub fn check_host(nodes: u32, controllers: &[&str]) -> Vec<Finding> {
     need(rustix::process::geteuid().is_root(), "root", "run as root: devices, bridges, id maps");
     let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     need(
-        kernel_version(&release).is_some_and(|version| version >= KERNEL_MIN),
+        series_of(&release).is_some_and(|version| version >= KERNEL_MIN),
         "a kernel that is new enough",
         &format!("Linux 6.1 or newer, this is {}", release.trim()),
     );
@@ -114,23 +115,4 @@ fn number_in(path: &str) -> Option<u64> {
 fn is_character_device(path: &str) -> bool {
     use std::os::unix::fs::FileTypeExt;
     fs::metadata(path).is_ok_and(|metadata| metadata.file_type().is_char_device())
-}
-
-/// Reads the first two numbers of a kernel release such as `6.18.4-generic`.
-fn kernel_version(release: &str) -> Option<(u32, u32)> {
-    let mut parts = release.split(|c: char| !c.is_ascii_digit());
-    Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn releases_are_read() {
-        assert_eq!(kernel_version("6.18.44-fc-v657\n"), Some((6, 18)));
-        assert_eq!(kernel_version("6.1-rc3"), Some((6, 1)));
-        assert_eq!(kernel_version("nonsense"), None);
-        assert!(Some((5, 19)) < Some(KERNEL_MIN) && Some((10, 0)) > Some(KERNEL_MIN));
-    }
 }

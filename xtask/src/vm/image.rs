@@ -8,9 +8,10 @@ use std::{
     process::Command,
 };
 
-/// The package that names the current cloud kernel by its dependency.
-const KERNEL: &str = "linux-image-cloud-amd64";
-/// Drivers in the order in which they are loaded, without `.ko`.
+/// Packages that name the current cloud kernel of a series by their dependency.
+pub(crate) const LINUX_6_1: &str = "linux-image-cloud-amd64";
+pub(crate) const LINUX_6_12: &str = "linux-image-6.12-cloud-amd64";
+/// Drivers in the order in which they are loaded, without `.ko`. A kernel may have some built in.
 const MODULES: [&str; 11] = [
     "virtio_ring",
     "virtio",
@@ -39,32 +40,33 @@ pub(crate) struct Image {
 }
 
 impl Image {
-    /// Makes what is missing in `folder`.
-    pub(crate) fn prepare(folder: &Path) -> Result<Image> {
+    /// Makes what is missing in `folder`; `linux` is the kernel's package.
+    pub(crate) fn prepare(folder: &Path, linux: &str) -> Result<Image> {
         fs::create_dir_all(folder)?;
-        let boot = folder.join("boot");
+        let boot = folder.join(linux);
         if !boot.exists() {
-            make_boot(folder, &boot)?;
+            make_boot(folder, linux, &boot)?;
         }
         let disk = folder.join("disk");
         if !disk.exists() {
             make_disk(folder, &disk)?;
         }
         let kernel = find(&boot.join("boot"), |name| name.starts_with("vmlinuz-"))?;
-        let drivers = boot.join("lib/modules");
-        let module = |name: &&str| find(&drivers, |file| file == format!("{name}.ko"));
-        let modules = MODULES.iter().map(module).collect::<Result<Vec<_>>>()?;
+        let built_in = fs::read_to_string(find(&boot, |name| name == "modules.builtin")?)?;
+        let files = MODULES.iter().map(|name| format!("{name}.ko"));
+        let loaded = files.filter(|file| !built_in.contains(&format!("/{file}\n")));
+        let modules = loaded.map(|file| find(&boot, |name| name == file)).collect::<Result<_>>()?;
         Ok(Image { kernel, modules, busybox: boot.join("bin/busybox"), disk })
     }
 }
 
 /// Unpacks the packages that the machines boot with; they are not installed here.
-fn make_boot(folder: &Path, boot: &Path) -> Result<()> {
-    eprintln!("fetching Debian's cloud kernel ...");
-    let depends = interrupt::output(Command::new("apt-cache").args(["depends", KERNEL]))?;
+fn make_boot(folder: &Path, linux: &str, boot: &Path) -> Result<()> {
+    eprintln!("fetching Debian's {linux} ...");
+    let depends = interrupt::output(Command::new("apt-cache").args(["depends", linux]))?;
     let depends = String::from_utf8(depends)?;
     let package = depends.lines().find_map(|line| line.trim().strip_prefix("Depends: linux-image"));
-    let package = package.with_context(|| format!("apt knows no {KERNEL}"))?;
+    let package = package.with_context(|| format!("apt knows no {linux}"))?;
     let fresh = fresh_folder(&folder.join("boot.new"))?;
     let mut download = Command::new("apt-get");
     // The folder is root's: apt would warn that its own user cannot write there.
@@ -76,6 +78,11 @@ fn make_boot(folder: &Path, boot: &Path) -> Result<()> {
         if path.extension().is_some_and(|extension| extension == "deb") {
             interrupt::run(Command::new("dpkg-deb").arg("-x").arg(&path).arg(&fresh))?;
             fs::remove_file(path)?;
+        }
+    }
+    for name in MODULES {
+        if let Ok(packed) = find(&fresh, |file| file == format!("{name}.ko.xz")) {
+            interrupt::run(Command::new(fresh.join("bin/busybox")).arg("unxz").arg(packed))?;
         }
     }
     fs::rename(fresh, boot).context("keep the kernel")

@@ -1,11 +1,11 @@
-//! `cargo xtask test --vm`: two fabrics, one after the other, each of two machines with kernels of their own.
+//! `cargo xtask test --vm`: three fabrics, one after the other, each of two machines with kernels of their own.
 //!
 //! ```text
 //! image    kernel (Debian's cloud kernel), initramfs, disk with Debian: kept in target/vm
 //! machine  one QEMU process, its console
 //! ```
 //! Both machines boot from the same disk, whose changes are thrown away; a virtual cable joins them.
-//! What they do is in `xtask/vm/`: `init` (drivers, disk), `start` (`dunix node`), `checks` and `checks-unlike`
+//! What they do is in `xtask/vm/`: `init` (drivers, disk), `start` (`dunix node`), `checks*`
 //! (on the first machine). The verdict is what the first machine's console says.
 
 mod image;
@@ -18,7 +18,7 @@ use crate::{
     source, workspace,
 };
 use anyhow::{Result, bail};
-use image::Image;
+use image::{Image, LINUX_6_1, LINUX_6_12};
 use initramfs::Initramfs;
 use machine::Machine;
 use std::{
@@ -31,6 +31,7 @@ use std::{
 struct Trial {
     /// As QEMU names them.
     processors: [&'static str; 2],
+    kernels: [&'static str; 2],
     /// Of `dunix init`.
     options: &'static [&'static str],
     checks: &'static [u8],
@@ -38,18 +39,27 @@ struct Trial {
     checks_min: usize,
 }
 
-const TRIALS: [Trial; 2] = [
+const TRIALS: [Trial; 3] = [
     Trial {
         processors: ["max", "max"],
+        kernels: [LINUX_6_1; 2],
         options: &[],
         checks: include_bytes!("../../vm/checks"),
         checks_min: 12,
     },
     Trial {
         processors: ["max", "Haswell-noTSX"],
+        kernels: [LINUX_6_1; 2],
         options: &["--baseline=x86-64-v3,aes"],
         checks: include_bytes!("../../vm/checks-unlike"),
         checks_min: 10,
+    },
+    Trial {
+        processors: ["max", "max"],
+        kernels: [LINUX_6_1, LINUX_6_12],
+        options: &[],
+        checks: include_bytes!("../../vm/checks-kernels"),
+        checks_min: 8,
     },
 ];
 
@@ -62,23 +72,29 @@ const LOOK_EVERY: Duration = Duration::from_millis(200);
 pub(crate) fn run() -> Result<()> {
     packages::ensure(&[MAKE, CC, QEMU, DEBOOTSTRAP, MKE2FS])?;
     let binaries = workspace::build(&["dunix"])?;
-    let image = Image::prepare(&workspace::root().join("target/vm"))?;
-    TRIALS.iter().try_for_each(|trial| try_out(trial, &image, &binaries))
+    TRIALS.iter().try_for_each(|trial| try_out(trial, &binaries))
 }
 
-fn try_out(trial: &Trial, image: &Image, binaries: &Path) -> Result<()> {
+fn try_out(trial: &Trial, binaries: &Path) -> Result<()> {
     let scratch = source::Scratch::new("vm")?;
     let folder = scratch.path();
-    let initramfs = folder.join("initramfs");
-    fs::write(&initramfs, payload(trial, image, binaries, folder)?)?;
-    eprintln!(
-        "starting machines with the processors {} (software emulation) ...",
-        trial.processors.join(" and ")
-    );
-    let cable = folder.join("cable");
-    let start = |which| Machine::start(image, &initramfs, &cable, which, folder);
+    let mut init = std::process::Command::new(binaries.join("dunix"));
+    init.args(["init", "vm", "--nodes", "2", "--dir"]).arg(folder.join("keys")).args(trial.options);
+    interrupt::output(&mut init)?;
+    source::unpack_small(&folder.join("source"))?;
+    let prepare = |linux| Image::prepare(&workspace::root().join("target/vm"), linux);
+    let images = trial.kernels.into_iter().map(prepare).collect::<Result<Vec<_>>>()?;
+    let start = |((number, processor), image)| {
+        let initramfs = folder.join(format!("initramfs{number}"));
+        fs::write(&initramfs, payload(trial, image, binaries, folder)?)?;
+        eprintln!(
+            "starting machine {number} (software emulation of the processor {processor}) ..."
+        );
+        Machine::start(image, &initramfs, &folder.join("cable"), (number, processor), folder)
+    };
     // The first one holds the cable's socket.
-    let mut machines = (1..).zip(trial.processors).map(start).collect::<Result<Vec<_>>>()?;
+    let machines = (1..).zip(trial.processors).zip(&images).map(start);
+    let mut machines = machines.collect::<Result<Vec<_>>>()?;
     let report = follow(&mut machines)?;
     judge(&report, trial.checks_min)
 }
@@ -101,15 +117,13 @@ fn payload(trial: &Trial, image: &Image, binaries: &Path, folder: &Path) -> Resu
     archive.add_program("payload/checks", trial.checks);
     archive.add_file("payload/common", include_bytes!("../../vm/common"));
     archive.add_file("payload/asks.c", include_bytes!("../../../guest/programs/asks.c"));
+    archive.add_file(
+        "payload/reads_clocks.c",
+        include_bytes!("../../../guest/programs/reads_clocks.c"),
+    );
     archive.add_file("payload/compute.py", include_bytes!("../../demo/compute.py"));
-    let dunix = binaries.join("dunix");
-    archive.add_program("payload/dunix", &fs::read(&dunix)?);
-    let keys = folder.join("keys");
-    let mut init = std::process::Command::new(dunix);
-    init.args(["init", "vm", "--nodes", "2", "--dir"]).arg(&keys).args(trial.options);
-    interrupt::output(&mut init)?;
-    archive.add_tree("payload", &keys)?;
-    source::unpack_small(&folder.join("source"))?;
+    archive.add_program("payload/dunix", &fs::read(binaries.join("dunix"))?);
+    archive.add_tree("payload", &folder.join("keys"))?;
     archive.add_folder("payload/source");
     archive.add_tree("payload/source", &folder.join("source"))?;
     Ok(archive.finish())

@@ -64,8 +64,8 @@ pub enum Refusal {
     NotPermitted { what: String },
 
     // About the nodes.
-    /// The kernels differ in what programs have mapped of them.
-    KernelDiffers,
+    /// The target's kernel will not do for it.
+    KernelDiffers { why: String },
     /// The nodes run different builds of Dunix.
     BuildDiffers,
     /// The target's processors lack something.
@@ -171,7 +171,7 @@ impl Refusal {
             Refusal::FileDiffers { .. } => 18,
             Refusal::NumberInUse { .. } => 19,
             Refusal::NotPermitted { .. } => 20,
-            Refusal::KernelDiffers => 21,
+            Refusal::KernelDiffers { .. } => 21,
             Refusal::BuildDiffers => 22,
             Refusal::ProcessorDiffers { .. } => 23,
             Refusal::TooManyMoves => 24,
@@ -279,7 +279,7 @@ impl fmt::Display for Refusal {
             Refusal::FileDiffers { path, what } => write!(f, "the file {path} {what}"),
             Refusal::NumberInUse { pid } => write!(f, "the number {pid} is in use"),
             Refusal::NotPermitted { what } => write!(f, "not permitted: {what}"),
-            Refusal::KernelDiffers => f.write_str("the nodes' kernels differ"),
+            Refusal::KernelDiffers { why } => write!(f, "the nodes' kernels differ: {why}"),
             Refusal::BuildDiffers => f.write_str("the nodes run different builds"),
             Refusal::ProcessorDiffers { what } => write!(f, "the target's processors lack {what}"),
             Refusal::TooManyMoves => f.write_str("too many moves are under way"),
@@ -343,7 +343,7 @@ mod tests {
             Refusal::FileDiffers { path: text(), what: text() },
             Refusal::NumberInUse { pid: Pid::INIT },
             Refusal::NotPermitted { what: text() },
-            Refusal::KernelDiffers,
+            Refusal::KernelDiffers { why: text() },
             Refusal::BuildDiffers,
             Refusal::ProcessorDiffers { what: text() },
             Refusal::TooManyMoves,

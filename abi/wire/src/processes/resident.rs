@@ -176,11 +176,12 @@ impl HeldLock {
     }
 }
 
-/// What the kernel maps into every process and programs hold addresses of.
+/// What the kernel maps into every process.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct KernelPages {
-    /// Of release, version and the vDSO's bytes.
-    pub fingerprint: u64,
+    pub of: super::kernel::Kernel,
+    /// A thread is amid a call of their code.
+    pub are_entered: bool,
     /// `[vvar]` and `[vdso]`, together, by address: start and end.
     pub ranges: Vec<(u64, u64)>,
 }

@@ -11,6 +11,7 @@ use crate::{
 };
 use dunix_admin_api::{NodeInfo, NodeState, ProcessInfo, ProcessState, VolumeInfo, VolumeRequest};
 use dunix_ids::{NodeId, Pid};
+use dunix_wire::processes::kernel::series_of;
 use std::{
     cmp::Reverse,
     io::Write,
@@ -219,10 +220,15 @@ impl Places {
             self.0.iter().find(|known| known.0 == place.0).cloned().unwrap_or(place)
         };
         self.0 = open.into_iter().map(as_dealt).collect();
-        let own = nodes.iter().find(|node| node.id == from).map(|node| &node.greatest_baseline);
+        let own = nodes.iter().find(|node| node.id == from);
         let promise = |name: &str| {
-            let node = NodeInfo::find(&nodes, name)?;
-            Some((Some(&node.greatest_baseline) == own, node.memory_bytes_free))
+            let (node, own) = NodeInfo::find(&nodes, name).zip(own)?;
+            let has_kernel = series_of(&node.kernel) >= series_of(&own.kernel);
+            Some((
+                has_kernel,
+                node.greatest_baseline == own.greatest_baseline,
+                node.memory_bytes_free,
+            ))
         };
         Ok(trees.iter().map(|declined| self.next(declined, promise)).collect())
     }

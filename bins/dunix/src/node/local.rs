@@ -151,6 +151,7 @@ impl Local for ThisNode {
             address: String::new(),
             plain_text: false,
             cpus_milli: thousandths(self.config.cpus),
+            kernel: rustix::system::uname().release().to_string_lossy().into_owned(),
             greatest_baseline: Baseline::of(&self.load.processor()).to_string(),
             baseline: self.config.baseline.clone(),
             load_milli: Some(own.runnable_centi.saturating_mul(10)),

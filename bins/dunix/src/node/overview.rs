@@ -199,6 +199,7 @@ impl Overview {
             address: String::new(),
             plain_text: false,
             cpus_milli: 0,
+            kernel: String::new(),
             greatest_baseline: String::new(),
             baseline: None,
             load_milli: None,

@@ -37,7 +37,7 @@ use dunix_load::{Load, MemoryLimit, SampleConfig};
 use dunix_locks::Locks;
 use dunix_mounts::{Kept, Mounts};
 use dunix_names::Names;
-use dunix_processes::{FilePrivileges, Keepers, Processes, ProcessesConfig};
+use dunix_processes::{FilePrivileges, Keepers, Processes, ProcessesConfig, own_kernel};
 use dunix_transport::{Mesh, MeshConfig, MeshError, Network, Rested};
 use dunix_wire::processes::processor::{Baseline, Processor};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -206,6 +206,7 @@ async fn serve_node(start: Start) -> Result<End> {
             memory,
             processor: Processor::of(dunix_linux::cpuid),
             baseline: baseline_of(&config)?,
+            series: own_kernel()?.series,
             cpu_statistics: Some(cpu),
             proc: None,
         },
@@ -409,6 +410,7 @@ fn start_processes(
         store,
         processor: Processor::of(dunix_linux::cpuid),
         baseline: baseline_of(config)?,
+        kernel: own_kernel()?,
         mesh: Some(mesh.clone()),
         keeper,
         shim: dunix_shim_image::SHIM,

@@ -160,6 +160,7 @@ impl AdminBackend for Fake {
             memory_bytes_total: 1 << 30,
             memory_bytes_free: 1 << 29,
             memory_pressure_milli: 125,
+            kernel: "6.1.0".into(),
             greatest_baseline: "x86-64-v2,aes".into(),
             baseline: None,
             rtt_us: Some(70),

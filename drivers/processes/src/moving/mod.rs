@@ -47,6 +47,7 @@ pub(crate) use descriptors::pipes::{MadePipe, empty_pipe_image, pipe_image};
 pub(crate) use descriptors::thread_files::{OWN_THREADS, thread_file};
 pub(crate) use memory::draft::{Draft, Laid};
 pub(crate) use memory::grown_files::{is_of_tree, mapped_file};
+pub use memory::kernel_pages::own_kernel;
 pub(crate) use memory::mappings::shared_areas_of;
 pub(crate) use memory::patterns::Patterns;
 pub(crate) use memory::smaps::Area;

@@ -9,6 +9,7 @@ use dunix_processes::{
     NoExtension, Policy, Processes, ProcessesConfig, RootEnd, RunHandle, RunSpec,
 };
 use dunix_transport::Mesh;
+use dunix_wire::processes::kernel::Kernel;
 use dunix_wire::processes::processor::{Baseline, Processor};
 use rustix::pipe::{PipeFlags, pipe_with};
 use std::collections::BTreeMap;
@@ -50,11 +51,17 @@ pub(crate) struct Nature {
     pub(crate) policy: Arc<dyn Policy>,
     pub(crate) processor: Processor,
     pub(crate) baseline: Option<Baseline>,
+    pub(crate) kernel: Kernel,
 }
 
 impl Nature {
     pub(crate) fn with(policy: impl Policy) -> Nature {
-        Nature { policy: Arc::new(policy), processor: Processor::default(), baseline: None }
+        Nature {
+            policy: Arc::new(policy),
+            processor: Processor::default(),
+            baseline: None,
+            kernel: Kernel::default(),
+        }
     }
 }
 
@@ -63,12 +70,13 @@ pub(crate) async fn start(
     number: u32,
     keeper: OwnedFd,
     mesh: Option<Mesh>,
-    Nature { policy, processor, baseline }: Nature,
+    Nature { policy, processor, baseline, kernel }: Nature,
 ) -> Processes {
     let processes = Processes::start(ProcessesConfig {
         store: None,
         processor,
         baseline,
+        kernel,
         node: NodeId(number),
         pid_blocks: None,
         memory_events: None,

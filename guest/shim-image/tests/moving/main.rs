@@ -207,10 +207,12 @@ fn describe_heap(source: &Guest, target: &Guest, wanted: &[Mapping]) {
 
 fn make_threads(source: &Guest, target: &Guest, threads: &Threads) {
     let mut is_first = true;
+    let vdso = mappings(target.host_pid()).into_iter().find(|m| m.name == "[vdso]");
+    let vdso = vdso.map_or(0, |vdso| vdso.range.start);
     let mut resume = |tid: u32, host_tid: u64, thread: &ParkRecordAt| {
         move_signals(source, target, tid, host_tid);
         let flags = if std::mem::take(&mut is_first) { RESUME_PROCESS } else { 0 };
-        let results = target.run(tid, &[call(SCRIPT_RESUME, &[thread.address, flags])]);
+        let results = target.run(tid, &[call(SCRIPT_RESUME, &[thread.address, flags, 0, vdso])]);
         assert_eq!(results, [0]);
     };
     for (tid, thread) in threads.iter().filter(|(tid, _)| **tid != target.pid) {

@@ -99,7 +99,7 @@ fn handle_with(thread: &Thread, context: &mut Context, number: u64, args: [u64; 
     };
     conclude(thread, context, answer);
     // The move signal may have come where it ended nothing.
-    park::if_asked(thread, context.mask);
+    crate::vdso::park_if_asked(thread, context);
     passed::leave_if_remote(thread, context, parks);
     deliver::finish(thread, context);
     mask::restore_saved(thread, context);

@@ -5,6 +5,7 @@
 //!       --fault in a copy-------> fixup
 //!       --fault in a jump-------> rewrite::repair
 //!       --in a cpuid's place----> baseline::answer
+//!       --behind the vDSO-------> vdso::has_left
 //!       --on the fast path------> fast::keep, or the guest as before or after its call (arch::fast)
 //!       --move signal-----------> parks, or the interrupted call goes on (restart, calls::passed)
 //!       --blocked by the guest--> veil::hold; then as for a move signal
@@ -31,10 +32,10 @@ use crate::calls::task::exit;
 use crate::calls::time::passed;
 use crate::guest::{self, GuestAddr};
 use crate::host::{self, KernelAction};
-use crate::park;
 use crate::process::has_daemon;
 use crate::rewrite;
 use crate::thread::Thread;
+use crate::vdso;
 use dunix_guest_abi::signal::{ALWAYS_CAUGHT, MOVE_SIGNAL, is_writers};
 use dunix_shim_core::signal::{SHIM_MASK, SIGBUS, SIGSEGV, SIGSYS};
 use dunix_shim_core::verdict::{self, Verdict};
@@ -129,7 +130,10 @@ fn caught(thread: &Thread, signal: i32, info: &mut SigInfo, context: &mut Contex
         context.regs.rip = go_on;
         return;
     }
-    if baseline::answer(context, info) || rewrite::repair(context, info) {
+    if vdso::has_left(thread, context, info)
+        || baseline::answer(context, info)
+        || rewrite::repair(context, info)
+    {
         return;
     }
     fast::leave(thread, context);
@@ -210,7 +214,7 @@ pub(super) fn is_move(thread: &Thread, info: &SigInfo) -> bool {
 /// The daemon asks the thread to look at its slot. The guest must not notice.
 fn poked(thread: &Thread, info: &SigInfo, context: &mut Context) {
     match place_of(thread, context) {
-        Place::Guest => park::if_asked(thread, context.mask),
+        Place::Guest => vdso::park_if_asked(thread, context),
         Place::PassBefore => passed::before(thread, context),
         Place::PassAfter => passed::after(thread, context),
         Place::Shim if thread.is_fast.get() => crate::fast::keep(thread, context, None),

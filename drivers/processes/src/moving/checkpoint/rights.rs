@@ -174,7 +174,7 @@ mod tests {
         };
         ResidentImage {
             shim: 0,
-            kernel: KernelPages { fingerprint: 0, ranges: Vec::new() },
+            kernel: KernelPages { of: Default::default(), are_entered: false, ranges: Vec::new() },
             processor: Default::default(),
             exe_path: Vec::new(),
             program: None,

@@ -9,6 +9,7 @@
 
 use super::alike::{self, Runs};
 use super::dirty_tracking::{Copied, NotCopied, Pages, Tracked, held_by, outside};
+use super::kernel_pages;
 use super::mappings::{self, Foreseen, Known};
 use super::pages::{self, Sink, is_shims};
 use super::smaps::Area;
@@ -95,7 +96,7 @@ impl Draft {
                 pages.push(DraftPages { address: run.start, bytes });
             }
         }
-        let kernel = KernelPages { fingerprint: node.kernel_fingerprint()?, ranges: kernel };
+        let kernel = KernelPages { of: node.kernel, are_entered: false, ranges: kernel };
         let mappings = known.iter().filter_map(|known| known.mapping.clone()).collect();
         let Status { uids, gids, permitted, .. } = Status::parse(&status, node.ids_base);
         let (shim, privileges) = (node.shim_fingerprint(), Privileges { uids, gids, permitted });
@@ -468,17 +469,13 @@ impl Node {
         if draft.shim != self.shim_fingerprint() {
             return Err(Refusal::BuildDiffers);
         }
-        let own = self.kernel_fingerprint().map_err(|errno| host(errno, "naming its kernel"))?;
-        if draft.kernel.fingerprint != own {
-            return Err(Refusal::KernelDiffers);
-        }
-        Ok(())
+        kernel_pages::check(self.kernel, &draft.kernel)
     }
 
     /// Has a shell map what the process has mapped, each file the one that it was.
     async fn map_draft(&self, shell: &Shell, draft: &DraftImage) -> Result<(), Refusal> {
         let mut batch = Batch::default();
-        restore::clear(&mut batch, &draft.kernel, &shell.areas)?;
+        restore::clear(&mut batch, self.kernel, &draft.kernel, &shell.areas);
         let mappings: Vec<&Mapping> = draft.mappings.iter().collect();
         restore::map(&mut batch, &mappings, &shell.areas, &restore::Shared::default())?;
         restore::huge_pages(batch.room(1, 0), false);

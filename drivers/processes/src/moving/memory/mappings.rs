@@ -223,7 +223,8 @@ impl Known {
 /// Whether every process has it there, or its shim only covers a hole by it, so that it never travels.
 fn is_everybodys(area: &Area) -> bool {
     let is_cover = area.protection == 0 && is_shims(area.start);
-    area.start >= USER_END || is_cover || OWN.iter().any(|own| own.contains(&area.start))
+    let is_own = !area.is_kernels() && OWN.iter().any(|own| own.contains(&area.start));
+    area.start >= USER_END || is_cover || is_own
 }
 
 struct Describer<'a> {

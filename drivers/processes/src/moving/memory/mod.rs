@@ -2,6 +2,7 @@
 //!
 //! - [`smaps`] - `/proc/PID/smaps`, read
 //! - [`mappings`] - mappings as the next node will make them
+//! - [`kernel_pages`] - the host's vDSO, which is the next node's own
 //! - [`policies`] - NUMA policies of ranges
 //! - [`protections`] - guard regions and protection keys
 //! - [`grown_files`] - mapped files that other nodes have made longer
@@ -16,6 +17,7 @@ mod alike;
 pub(super) mod dirty_tracking;
 pub(super) mod draft;
 pub(super) mod grown_files;
+pub(super) mod kernel_pages;
 pub(super) mod mappings;
 pub(super) mod pages;
 pub(super) mod patterns;

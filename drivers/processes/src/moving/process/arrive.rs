@@ -21,6 +21,7 @@ use crate::moving::descriptors::written_files::Written;
 use crate::moving::descriptors::{handles, locked_files, sigio, thread_files};
 use crate::moving::memory::dirty_tracking::held_by;
 use crate::moving::memory::draft::{Laid, kept, not_kept};
+use crate::moving::memory::kernel_pages;
 use crate::moving::memory::pages::Sink;
 use crate::moving::memory::postcopy::{self, Unreleased};
 use crate::moving::memory::{mappings, policies, protections, smaps};
@@ -321,6 +322,7 @@ impl Maker {
         if image.shim != node.shim_fingerprint() {
             return Err(Refusal::BuildDiffers);
         }
+        kernel_pages::check(node.kernel, &image.kernel)?;
         if let Some(what) = node.processor.lacks(&image.processor) {
             return Err(Refusal::ProcessorDiffers { what });
         }
@@ -413,7 +415,8 @@ impl Maker {
         restore::late_descriptors(&mut closing, hall.host_pid, &left);
         protections::set(&mut closing, &image);
         let nearly = self.nearly.take().filter(|_| self.is_nearly_ready());
-        let resuming = self.resume_threads(&hall, closing, (!are_alike).then_some(own));
+        let vdso = kernel_pages::vdso_at(node.kernel, &image.kernel, &shell.areas);
+        let resuming = self.resume_threads(&hall, closing, (!are_alike).then_some(own), vdso);
         let meanwhile = async {
             nearly.into_iter().for_each(|announce| announce());
             let serving = async { Some(serve?.await) };
@@ -558,11 +561,6 @@ impl Maker {
         laid: Option<Vec<Mapping>>,
         has_huge_pages: bool,
     ) -> Result<(), Refusal> {
-        let own =
-            self.node.kernel_fingerprint().map_err(|errno| host(errno, "naming its kernel"))?;
-        if own != self.image.kernel.fingerprint {
-            return Err(Refusal::KernelDiffers);
-        }
         let image = &self.image;
         let mut batch = Batch::default();
         let there = laid.as_deref().unwrap_or_default();
@@ -571,7 +569,7 @@ impl Maker {
         let new: Vec<&Mapping> = new.iter().collect();
         let Shell { hall, areas, .. } = shell;
         if laid.is_none() {
-            restore::clear(&mut batch, &image.kernel, areas)?;
+            restore::clear(&mut batch, self.node.kernel, &image.kernel, areas);
         }
         restore::unmap(&mut batch, not_kept(there, &kept).iter());
         let shared = restore::Shared::of(image, |object| self.objects.segment(object));

@@ -18,7 +18,7 @@ use crate::moving::parked::syscalls;
 use crate::moving::sharing::objects::Objects;
 use crate::node::{Node, State};
 use crate::remote::{Capture, Offer, Unmovable, directory, numbered_root, shortened};
-use dunix_guest_abi::moving::{PARK_BASELINE, PARK_STRICT, PARK_TILES, ParkRecord};
+use dunix_guest_abi::moving::{PARK_BASELINE, PARK_IN_VDSO, PARK_STRICT, PARK_TILES, ParkRecord};
 use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_linux::guest_memory::GuestMemory;
 use dunix_linux::shortage::or_nothing;
@@ -260,10 +260,10 @@ pub(crate) fn describe(
     if node.own_users(host_pid).map_err(reading)?.is_some() {
         return Err(refusal_of(Unmovable::Sandbox("a namespace")));
     }
-    let fingerprint = node.kernel_fingerprint().map_err(reading)?;
+    let are_entered = parked.iter().any(|thread| thread.flags & PARK_IN_VDSO != 0);
     let image = ResidentImage {
         shim: node.shim_fingerprint(),
-        kernel: KernelPages { fingerprint, ranges: kernel },
+        kernel: KernelPages { of: node.kernel, are_entered, ranges: kernel },
         processor: node.needs(parked.iter().all(|thread| thread.flags & PARK_BASELINE != 0)),
         exe_path,
         program,
@@ -564,49 +564,13 @@ impl Facts {
 }
 
 /// FNV-1a, 64 bits: tells builds apart, not adversaries.
-fn fingerprint(state: u64, bytes: &[u8]) -> u64 {
+pub(crate) fn fingerprint(state: u64, bytes: &[u8]) -> u64 {
     bytes.iter().fold(state, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
 }
 
-const FINGERPRINT_START: u64 = 0xcbf2_9ce4_8422_2325;
-
-fn name_kernel() -> Result<u64, Errno> {
-    let areas = or_nothing(mappings::areas_of(std::process::id(), "maps"))?;
-    let Some(area) = areas.iter().find(|area| area.name == b"[vdso]") else { return Ok(0) };
-    let mut vdso = vec![0; usize::try_from(area.end - area.start).unwrap_or(0)];
-    if GuestMemory::of(std::process::id()).read(area.start, &mut vdso).is_err() {
-        return Ok(0);
-    }
-    let version = or_nothing(std::fs::read("/proc/version"))?;
-    Ok(fingerprint(fingerprint(FINGERPRINT_START, &version), &on_any_processor(vdso)))
-}
-
-/// A kernel fits two instructions of its vDSO to its processor (`rdtsc_ordered`, `vdso_read_cpunode`). Who stands amid one form can go on in the
-/// other: what is left of that is an instruction, and a time that is read across a move is read again.
-fn on_any_processor(mut vdso: Vec<u8>) -> Vec<u8> {
-    const ALIKE: [[&[u8]; 2]; 2] = [
-        // lfence, rdtsc; rdtscp, nop.
-        [b"\x0f\xae\xe8\x0f\x31", b"\x0f\x01\xf9\x66\x90"],
-        // lsl, nop; rdpid, whose last byte is clc.
-        [b"\x0f\x03\xc0\x90", b"\xf3\x0f\xc7\xf8"],
-    ];
-    for at in 0..vdso.len() {
-        if let Some([_, newer]) = ALIKE.iter().find(|[older, _]| vdso[at..].starts_with(older)) {
-            vdso[at..][..newer.len()].copy_from_slice(newer);
-        }
-    }
-    vdso
-}
+pub(crate) const FINGERPRINT_START: u64 = 0xcbf2_9ce4_8422_2325;
 
 impl Node {
-    /// Names the build of this node's kernel by its version and the vDSO, as every process has it; 0 without one.
-    pub(crate) fn kernel_fingerprint(&self) -> Result<u64, Errno> {
-        if let Some(known) = self.kernel_name.get() {
-            return Ok(*known);
-        }
-        name_kernel().map(|name| *self.kernel_name.get_or_init(|| name))
-    }
-
     /// Names the build of this node's shim.
     pub(crate) fn shim_fingerprint(&self) -> u64 {
         *self.shim_name.get_or_init(|| fingerprint(FINGERPRINT_START, self.shim))
@@ -641,7 +605,6 @@ mod tests {
             assert_eq!(treatment_of(own).err(), Some(Errno::MFILE));
             assert_eq!(number_in(own, "oom_score_adj"), Err(Errno::MFILE));
             assert_eq!(core_filter_of(own), Err(Errno::MFILE));
-            assert_eq!(name_kernel(), Err(Errno::MFILE));
         });
     }
 }

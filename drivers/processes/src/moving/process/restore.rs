@@ -4,9 +4,9 @@
 
 use crate::moving::checkpoint::rights::Asker;
 use crate::moving::memory::mappings::{OWN, SHIM_DATA, USER_END};
-use crate::moving::memory::policies;
 use crate::moving::memory::postcopy::TAKE;
 use crate::moving::memory::smaps::Area;
+use crate::moving::memory::{kernel_pages, policies};
 use crate::moving::parked::script::{Outcome, Script, host};
 use crate::moving::parked::syscalls::*;
 use crate::node::Node;
@@ -16,14 +16,13 @@ use dunix_guest_abi::{layout, tree};
 use dunix_keeper::protocol::{Meant, OpenSpec};
 use dunix_linux::huge_pages::{SHIFTS, map_flags};
 use dunix_wire::processes::image::{DESCRIPTORS_MAX, REASON_BYTES_MAX};
+use dunix_wire::processes::kernel::Kernel;
 use dunix_wire::processes::moving::THREADS_MAX;
 use dunix_wire::processes::resident::*;
 use dunix_wire::processes::{ProcessRecord, Refusal};
 use rustix::fs::{AtFlags, CWD, StatxFlags, makedev, statx};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Where the kernel's pages wait until their places are free.
-const PARKING_PLACE: u64 = 0x2000_0000;
 const PAGE: u64 = 4096;
 /// `MADV_*` numbers for mapping flags.
 const ADVICE: [(u32, u64); 8] = [
@@ -85,10 +84,11 @@ pub(crate) fn check_memory(
             }
     });
     let is_kernel_sound = kernel.ranges.iter().all(|&(start, end)| {
+        let is_aside = layout::KERNEL_PAGES.start <= start && end <= layout::KERNEL_PAGES.end;
         start < end
             && is_page(start)
             && is_page(end)
-            && (end <= layout::BASE || layout::END <= start)
+            && (end <= layout::BASE || layout::END <= start || is_aside)
     });
     let are_few = mappings.len() <= MAPPINGS_MAX && kernel.ranges.len() <= 8;
     if are_sound && is_kernel_sound && are_few { Ok(()) } else { Err(Refusal::Protocol) }
@@ -189,13 +189,9 @@ impl Shared {
     }
 }
 
-/// Closes all that a shell has open and unmaps its memory, whose mappings are `shell`; the kernel's pages go where the source
-/// has them.
-pub(crate) fn clear(
-    batch: &mut Batch,
-    kernel: &KernelPages,
-    shell: &[Area],
-) -> Result<(), Refusal> {
+/// Closes all that a shell has open and unmaps its memory, whose mappings are `shell`; the pages of the kernel `own` take the place
+/// of the source's.
+pub(crate) fn clear(batch: &mut Batch, own: Kernel, kernel: &KernelPages, shell: &[Area]) {
     let everything = u64::from(u32::MAX);
     batch.room(1, 0).must("closing all", CLOSE_RANGE, [0, everything, 0, 0, 0, 0]);
     let is_own = |area: &&Area| (layout::BASE..layout::END).contains(&area.start);
@@ -204,7 +200,7 @@ pub(crate) fn clear(
         let bytes = area.end - area.start;
         batch.room(1, 0).must("unmapping", MUNMAP, [area.start, bytes, 0, 0, 0, 0]);
     }
-    kernel_pages(batch, &kernel.ranges, shell)
+    kernel_pages::put(batch, own, kernel, shell);
 }
 
 /// Takes away what [`clear`] and [`map`] have put where it is not to be.
@@ -279,29 +275,6 @@ fn is_covered(shell: &[Area], mapping: &Mapping) -> bool {
         }
     }
     at >= mapping.end
-}
-
-/// Moves the kernel's pages to where the source had them.
-fn kernel_pages(batch: &mut Batch, wanted: &[(u64, u64)], shell: &[Area]) -> Result<(), Refusal> {
-    let own: Vec<&Area> = shell.iter().filter(|area| area.is_kernels()).collect();
-    let is_alike = own.len() == wanted.len()
-        && own.iter().zip(wanted).all(|(own, &(start, end))| own.end - own.start == end - start);
-    if !is_alike {
-        return Err(Refusal::KernelDiffers);
-    }
-    let mut place = PARKING_PLACE;
-    let mut moves = Vec::new();
-    for (area, &(start, _)) in own.iter().zip(wanted) {
-        let bytes = area.end - area.start;
-        let args = [area.start, bytes, bytes, MREMAP_MAYMOVE_FIXED, place, 0];
-        batch.room(1, 0).must("moving the kernel's pages", MREMAP, args);
-        moves.push([place, bytes, bytes, MREMAP_MAYMOVE_FIXED, start, 0]);
-        place += bytes;
-    }
-    for args in moves {
-        batch.room(1, 0).must("moving the kernel's pages", MREMAP, args);
-    }
-    Ok(())
 }
 
 /// Maps memory or a file. `open`: what is open at number 0 from an earlier mapping; most files have several, one after the

@@ -10,5 +10,6 @@ mod mem;
 pub(crate) mod start;
 pub(crate) mod switch;
 mod syscall;
+pub(crate) mod vdso;
 
 pub(crate) use syscall::syscall;

@@ -19,6 +19,7 @@ fn node(number: u32) -> NodeInfo {
         memory_bytes_total: 4 << 30,
         memory_bytes_free: 3 << 30,
         memory_pressure_milli: 0,
+        kernel: "6.1.0".into(),
         greatest_baseline: "x86-64-v2,aes".into(),
         baseline: None,
         rtt_us: None,

@@ -47,12 +47,13 @@ impl Maker {
 
     /// Makes the further threads and lets all resume, the first one last: it makes the others. `own`: the capabilities of the shell, if
     /// the first one has them still. No thread has them when any resumes: that goes by the process's memory, and could write scripts.
-    /// `batch`: what the first one does before anything else.
+    /// `batch`: what the first one does before anything else. `vdso`: where this kernel's is.
     pub(super) async fn resume_threads(
         &self,
         hall: &Hall,
         mut batch: Batch,
         mut own: Option<u64>,
+        vdso: u64,
     ) -> Result<Vec<Member>, Refusal> {
         let threads = &self.image.threads;
         let Some((first, further)) = threads.split_first() else { return Err(Refusal::Protocol) };
@@ -99,7 +100,7 @@ impl Maker {
         }
         let script = batch.room(1, 8 * self.high_fds.len());
         let high = if self.high_fds.is_empty() { 0 } else { script.put_words(&self.high_fds) };
-        script.must("resuming", SCRIPT_RESUME, [first.record, RESUME_PROCESS, high, 0, 0, 0]);
+        script.must("resuming", SCRIPT_RESUME, [first.record, RESUME_PROCESS, high, vdso, 0, 0]);
         let made = beside.iter().zip(self.await_threads(hall, batch, &beside, &calls).await?);
         members.extend(made.map(|(it, host_tid)| Member { tid: it.tid, host_tid }));
         Ok(members)
