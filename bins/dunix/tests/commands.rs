@@ -79,6 +79,17 @@ fn nodes_that_have_gone_are_named() {
 }
 
 #[test]
+fn different_processors_are_pointed_out_unless_a_baseline_hides_that() {
+    let fabric = Fabric::start("processors");
+    for (baseline, is_said) in [(None, true), (Some("x86-64-v2"), false)] {
+        *fabric.backend.processors.lock().unwrap() = (",adx", baseline);
+        let said = stderr(&fabric.output(&["nodes"]));
+        assert_eq!(said.contains("show programs different processors"), is_said, "{said}");
+        assert_eq!(stdout(&fabric.output(&["nodes", "--baseline"])), "x86-64-v2,aes\n");
+    }
+}
+
+#[test]
 fn watched_lists_come_again() {
     let (fabric, known) = (Fabric::start("watch"), KNOWN.to_string());
     let lists: [&[&str]; 6] = [

@@ -15,11 +15,8 @@ use std::io::Write;
 /// Lists the nodes.
 pub async fn run(fabric: &Fabric, args: &NodesArgs) -> Result<(), Failure> {
     if args.baseline {
-        return Ok(writeln!(
-            std::io::stdout(),
-            "{}",
-            common_baseline(&client::nodes(fabric).await?)?
-        )?);
+        let common = common_baseline(&client::nodes(fabric).await?)?;
+        return Ok(writeln!(std::io::stdout(), "{common}")?);
     }
     table::show(&args.list, || async {
         if args.absent {
@@ -32,6 +29,9 @@ pub async fn run(fabric: &Fabric, args: &NodesArgs) -> Result<(), Failure> {
         absent.retain(|gone| nodes.iter().all(|node| node.id.member() != gone.id.member()));
         if !absent.is_empty() && !args.list.json {
             let note = format!("dunix: {} gone: dunix nodes --absent", subject(&absent));
+            table::warn(&args.list, &note, &mut out);
+        }
+        if let Some(note) = differences(&nodes).filter(|_| !args.list.json) {
             table::warn(&args.list, &note, &mut out);
         }
         Ok(out)
@@ -48,6 +48,19 @@ fn common_baseline(nodes: &[NodeInfo]) -> Result<Baseline, Failure> {
     };
     let all = nodes.iter().map(of).collect::<Result<Vec<_>, _>>()?;
     Ok(all.into_iter().reduce(Baseline::common).ok_or_else(client::unexpected)?)
+}
+
+/// Says so if programs are not shown the same by all nodes that answer.
+fn differences(nodes: &[NodeInfo]) -> Option<String> {
+    let shown =
+        |node: &NodeInfo| node.baseline.clone().ok_or_else(|| node.greatest_baseline.clone());
+    let mut told = nodes.iter().filter(|node| !node.greatest_baseline.is_empty());
+    let one = told.next()?;
+    let other = told.find(|other| shown(other) != shown(one))?;
+    let [one, other] = [one, other].map(|node| table::printable(&node.name));
+    Some(format!(
+        "dunix: {one} and {other} show programs different processors, which hinders moves: see --baseline in dunix-node(1)"
+    ))
 }
 
 fn subject(absent: &[AbsentNode]) -> String {

@@ -59,6 +59,8 @@ pub(crate) struct Fake {
     pub(crate) kept_objects: Mutex<u32>,
     /// In so many more lists a node that is emptied is suspect.
     pub(crate) silences: Mutex<u32>,
+    /// What the second node's processors have more, and every node's baseline.
+    pub(crate) processors: Mutex<(&'static str, Option<&'static str>)>,
     pub(crate) volumes: Mutex<Vec<VolumeRequest>>,
     pub(crate) limits: Mutex<Vec<LimitRequest>>,
 }
@@ -140,6 +142,7 @@ impl AdminBackend for Fake {
         let mut silences = self.silences.lock().unwrap();
         let is_silent = *silences > 0;
         *silences = silences.saturating_sub(1);
+        let (more, baseline) = *self.processors.lock().unwrap();
         let node = |id: u32| NodeInfo {
             id: NodeId(id),
             name: format!("n{id}"),
@@ -161,8 +164,8 @@ impl AdminBackend for Fake {
             memory_bytes_free: 1 << 29,
             memory_pressure_milli: 125,
             kernel: "6.1.0".into(),
-            greatest_baseline: "x86-64-v2,aes".into(),
-            baseline: None,
+            greatest_baseline: format!("x86-64-v2,aes{}", if id == 2 { more } else { "" }),
+            baseline: baseline.map(str::to_owned),
             rtt_us: Some(70),
             coordinate_us: [0; 3],
             traffic: Traffic::default(),
