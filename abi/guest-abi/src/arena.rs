@@ -129,6 +129,9 @@ impl NodeFacts {
     pub fn shown_file(&self, own: u64, device: u32) -> u64 {
         const MQUEUE: u32 = node_device(4);
         const ROOT: u64 = 1;
+        if device == ANONYMOUS {
+            return ROOT + 1;
+        }
         if !matches!(device, NAMED_MEMORY | MQUEUE | MEMORY_FILES) || own <= ROOT {
             return own;
         }
@@ -142,8 +145,8 @@ pub const STREAMS_MAX: usize = 16384;
 /// Most [`NodeFacts::memory_files`] at a time; further ones have this node's numbers.
 pub const MEMORY_FILES_MAX: usize = 1024;
 
-/// The tree, as many volumes as there can be, [`NODE_FILE_SYSTEMS`], and that of [`MEMORY_FILES`].
-pub const DEVICES_MAX: usize = 66 + NODE_FILE_SYSTEMS.len();
+/// The tree, as many volumes as there can be, [`NODE_FILE_SYSTEMS`], and those of [`MEMORY_FILES`], [`PIPES`], [`SOCKETS`] and [`ANONYMOUS`].
+pub const DEVICES_MAX: usize = 69 + NODE_FILE_SYSTEMS.len();
 
 /// Where guests see the file systems that each node has of its own.
 pub const NODE_FILE_SYSTEMS: [&str; 6] =
@@ -174,6 +177,12 @@ pub const fn node_device(place: u32) -> u32 {
 
 /// The same for the one that has the files of memfd_create(2).
 pub const MEMORY_FILES: u32 = node_device(6);
+/// The same for the one that has pipes.
+pub const PIPES: u32 = node_device(7);
+/// The same for the one that has sockets.
+pub const SOCKETS: u32 = node_device(8);
+/// The same for the one whose one inode epoll sets, eventfds, timerfds and their like have. Each kernel has its own number for that, too.
+pub const ANONYMOUS: u32 = node_device(9);
 /// The same for `/dev/shm`.
 pub const NAMED_MEMORY: u32 = node_device(3);
 const _: () = assert!(NODE_FILE_SYSTEMS.len() == 6);

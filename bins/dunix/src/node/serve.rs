@@ -23,7 +23,9 @@ use dunix_admin_api::{
 };
 use dunix_coordination::{Directory, Store};
 use dunix_files::Volumes;
-use dunix_guest_abi::arena::{MEMORY_FILES, NODE_FILE_SYSTEMS, node_device, volume_device};
+use dunix_guest_abi::arena::{
+    ANONYMOUS, MEMORY_FILES, NODE_FILE_SYSTEMS, PIPES, SOCKETS, node_device, volume_device,
+};
 use dunix_guest_abi::doorbell::PROCESS_FILES;
 use dunix_ids::VolumeId;
 use dunix_keeper::{KEEPER_FD, LeaseTimer};
@@ -39,8 +41,15 @@ use dunix_mounts::{Kept, Mounts};
 use dunix_names::Names;
 use dunix_processes::{FilePrivileges, Keepers, Processes, ProcessesConfig, own_kernel};
 use dunix_transport::{Mesh, MeshConfig, MeshError, Network, Rested};
-use dunix_wire::processes::processor::{Baseline, Processor};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use dunix_wire::processes::{
+    kernel::Kernel,
+    processor::{Baseline, Processor},
+};
+use rustix::{
+    event::EventfdFlags,
+    fs::MemfdFlags,
+    process::{Resource, Rlimit, getrlimit, setrlimit},
+};
 use std::{
     fs::{self, File, Permissions},
     io::Read,
@@ -48,7 +57,10 @@ use std::{
     ops::Range,
     os::{
         fd::{AsFd, OwnedFd},
-        unix::{fs::PermissionsExt, net::UnixListener},
+        unix::{
+            fs::PermissionsExt,
+            net::{UnixDatagram, UnixListener},
+        },
     },
     path::PathBuf,
     process::ExitCode,
@@ -198,7 +210,7 @@ async fn serve_node(start: Start) -> Result<End> {
     let namespaces = tokio::task::spawn_blocking(move || unserved.finish()).await??;
     let guests = namespaces.mount.try_clone()?;
     let tree_device = namespaces.tree_device.unwrap_or_default();
-    let cpus_centi = cpus_centi(config.cpus);
+    let (cpus_centi, kernel) = (cpus_centi(config.cpus), own_kernel()?);
     let load = Load::start(
         mesh.clone(),
         SampleConfig {
@@ -206,7 +218,7 @@ async fn serve_node(start: Start) -> Result<End> {
             memory,
             processor: Processor::of(dunix_linux::cpuid),
             baseline: baseline_of(&config)?,
-            series: own_kernel()?.series,
+            series: kernel.series,
             cpu_statistics: Some(cpu),
             proc: None,
         },
@@ -219,7 +231,8 @@ async fn serve_node(start: Start) -> Result<End> {
     let calls = Arc::new(calls);
     let numbers = store.clone().map(|store| Numbers::take(store, is_back)).transpose()?;
     let pid_blocks = numbers.as_ref().filter(|_| !is_back).map(|numbers| numbers.blocks.clone());
-    let given = Given { keeper, namespaces, pid_blocks, keepers, store: store.clone(), oom };
+    let given =
+        Given { keeper, namespaces, kernel, pid_blocks, keepers, store: store.clone(), oom };
     let processes =
         start_processes(&config, &mesh, (&load, &volumes), given, &space, calls.clone())?;
     // Not before the process table is there, which ends a node that has lost a living founder.
@@ -382,6 +395,7 @@ async fn join_mesh(
 struct Given {
     keeper: OwnedFd,
     namespaces: GuestNamespaces,
+    kernel: Kernel,
     pid_blocks: Option<Range<u32>>,
     keepers: Keepers,
     store: Option<Arc<dyn Store>>,
@@ -392,7 +406,7 @@ fn start_processes(
     config: &NodeConfig,
     mesh: &Mesh,
     (load, volumes): (&Load, &Volumes),
-    Given { keeper, namespaces, pid_blocks, keepers, store, oom }: Given,
+    Given { keeper, namespaces, kernel, pid_blocks, keepers, store, oom }: Given,
     space: &GuestSpaceConfig,
     calls: Arc<GuestCalls>,
 ) -> Result<Processes> {
@@ -400,9 +414,7 @@ fn start_processes(
     let devices = tree.into_iter().chain(
         (0..).zip(namespaces.devices).filter_map(|(place, own)| Some((own?, node_device(place)))),
     );
-    let memory = rustix::fs::memfd_create(c"device", rustix::fs::MemfdFlags::CLOEXEC)?;
-    let memory = u32::try_from(rustix::fs::fstat(memory)?.st_dev).ok();
-    let devices = devices.chain(memory.map(|own| (own, MEMORY_FILES))).collect();
+    let devices = devices.chain(kernels_devices()?).collect();
     Ok(Processes::start(ProcessesConfig {
         node: config.node,
         pid_blocks,
@@ -410,7 +422,7 @@ fn start_processes(
         store,
         processor: Processor::of(dunix_linux::cpuid),
         baseline: baseline_of(config)?,
-        kernel: own_kernel()?,
+        kernel,
         mesh: Some(mesh.clone()),
         keeper,
         shim: dunix_shim_image::SHIM,
@@ -435,6 +447,21 @@ fn start_processes(
         policy: Arc::new(ByLoad::new(config.node, load.clone(), volumes.clone(), config.spread)),
         extension: calls,
     })?)
+}
+
+/// The numbers of the kernel's file systems that are mounted nowhere: here, and as guests see them.
+fn kernels_devices() -> std::io::Result<Vec<(u32, u32)>> {
+    let files: [(OwnedFd, u32); _] = [
+        (rustix::fs::memfd_create(c"device", MemfdFlags::CLOEXEC)?, MEMORY_FILES),
+        (std::io::pipe()?.0.into(), PIPES),
+        (UnixDatagram::unbound()?.into(), SOCKETS),
+        (rustix::event::eventfd(0, EventfdFlags::CLOEXEC)?, ANONYMOUS),
+    ];
+    let numbers = files.iter().map(|(file, shown)| {
+        let own = u32::try_from(rustix::fs::fstat(file)?.st_dev).map_err(std::io::Error::other)?;
+        Ok((own, *shown))
+    });
+    numbers.collect()
 }
 
 /// Opens the admin socket that guests have, in their namespace of mounts, where their root has this id.

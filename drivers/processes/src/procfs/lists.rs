@@ -4,6 +4,7 @@
 
 use crate::host::{link, number_of};
 use crate::node::Node;
+use dunix_guest_abi::arena::{ANONYMOUS, PIPES, SOCKETS};
 use dunix_guest_abi::doorbell::PROC_LISTS;
 use dunix_ids::Pid;
 use dunix_linux::{Errno, Result};
@@ -167,7 +168,8 @@ impl Node {
         let shown = self.arena.shown_device(own);
         let file = format!("{:02x}:{:02x}:{inode}", major(shown), minor(shown));
         // The kernel lists those of descriptions, which have no process, for all of its users.
-        if shown == own && row.number::<u32>(LOCKER + arrow).is_none() {
+        let is_hosts = shown == own || [PIPES, SOCKETS, ANONYMOUS].map(u64::from).contains(&shown);
+        if is_hosts && row.number::<u32>(LOCKER + arrow).is_none() {
             return None;
         }
         row.set(LOCKED + arrow, file);

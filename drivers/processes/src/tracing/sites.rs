@@ -28,8 +28,8 @@ pub(super) fn after_call(tid: u32, back: u64) -> u64 {
     }
 }
 
-/// Whether the shim has put a trap in the place of a `cpuid` at an address.
-pub(super) fn is_cpuid(tid: u32, rip: u64) -> bool {
+/// Whether a trap of the shim is at an address: in the place of a `cpuid`, or in its vDSO.
+pub(super) fn is_trap(tid: u32, rip: u64) -> bool {
     let mut code = [0; _];
     GuestMemory::of(tid).read(rip, &mut code).is_ok() && code == cpuid::TRAP
 }

@@ -191,8 +191,8 @@ impl Tracer {
         let is_move = u32::from(number) == MOVE_SIGNAL && is_move(code, sender, own);
         // Faults of the shim's copies and traps, and a watchpoint or a step that meets the shim.
         let is_of_faults = matches!(number, 4 | 5 | 7 | 8 | 11);
-        let is_cpuid = || number == SIGILL && sites::is_cpuid(host, registers[view::RIP]);
-        let is_shims = code > 0 && is_of_faults && (place != Place::Guest || is_cpuid());
+        let is_trap = || number == SIGILL && sites::is_trap(host, registers[view::RIP]);
+        let is_shims = code > 0 && is_of_faults && (place != Place::Guest || is_trap());
         let is_let_in = is_of_faults || number == SIGSYS;
         let was_sent = place == Place::Shim && is_let_in && record.kept.is_none();
         let waits = matches!(record.number, NR_WAIT4 | NR_WAITID);
