@@ -72,6 +72,9 @@ pub struct NodeConfig {
     pub authority: NodeId,
     /// Where the tree comes from.
     pub root: Root,
+    /// The authority answers nothing before its disk has it, and the others outlast a loss of its power.
+    #[serde(default)]
+    pub durable: bool,
     /// Place every exec round robin over the nodes.
     pub spread: bool,
     /// All that programs are shown of their processor, such as `x86-64-v3,aes`; `None`: what it has.

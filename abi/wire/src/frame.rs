@@ -16,7 +16,7 @@ use dunix_ids::NodeId;
 use serde::{Deserialize, Serialize};
 
 /// The version of the protocol between nodes; nodes with different versions refuse each other.
-pub const PROTOCOL_VERSION: u16 = 56;
+pub const PROTOCOL_VERSION: u16 = 57;
 /// Bytes of an encoded [`Header`].
 pub const HEADER_BYTES: usize = 16;
 /// Greatest bytes of stream data in one frame.
@@ -279,6 +279,8 @@ pub struct Hello {
     pub lane: Lane,
     /// The speaker needs no encryption on the way to the other. If both say so, frames follow in plain text.
     pub trusts: bool,
+    /// The speaker is a founder whose next life goes on even after a loss of power: it is waited for when it falls silent.
+    pub is_durable: bool,
 }
 
 impl Hello {

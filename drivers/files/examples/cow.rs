@@ -2,7 +2,7 @@
 //! Each mount is a node of its own, joined in this process. Run it in a private mount namespace, or
 //! give `-` for the mount: then standard input is the `/dev/fuse` of a mount that was made elsewhere.
 
-use dunix_files::{Earlier, Files, LowerConfig, VolumeConfig, loopback::Loopback};
+use dunix_files::{Durability, Earlier, Files, LowerConfig, VolumeConfig, loopback::Loopback};
 use dunix_ids::NodeId;
 use std::{
     os::fd::AsFd,
@@ -28,7 +28,7 @@ fn main() -> std::io::Result<()> {
         let volume = (node == authority).then(|| VolumeConfig {
             lower: lower.into(),
             upper: upper.into(),
-            lasts: false,
+            durability: Durability::Never,
             earlier: Earlier::Over,
             shown: shown.clone(),
         });

@@ -71,6 +71,7 @@ impl Files {
         if let Ok(Some(Handing { grant, entries, recalls })) = begun.await {
             self.recall(recalls).await;
             if self.tree().is_some_and(|tree| tree.end_handing(grant, &entries)) {
+                self.await_disk().await;
                 return FileAnswer::of(Ok(FileReply::Handed { entries, numbers: grant.numbers }));
             }
         }

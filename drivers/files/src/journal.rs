@@ -49,9 +49,18 @@ const LONG_BYTES: u64 = 64 << 20;
 /// A journal that is written to.
 pub(crate) struct Journal {
     directory: PathBuf,
+    writing: Writing,
     state: Mutex<State>,
     /// Held by who waits for the disk: those who come meanwhile find their changes there, too.
     syncing: Mutex<()>,
+}
+
+/// When records get into the file.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Writing {
+    AtOnce,
+    /// After the data of their [sync](Journal::sync): the host puts on disk what it has whenever it likes.
+    AtSync,
 }
 
 /// What is wrong with a journal.
@@ -77,7 +86,7 @@ struct State {
     room: u64,
     /// Its length when it was begun.
     begun: u64,
-    /// Entries that had no room yet.
+    /// Entries that had no room yet, or wait for a sync.
     unwritten: Vec<u8>,
     /// The numbers below this one count as given: the listings that gave them had no room.
     numbered: Ino,
@@ -164,12 +173,13 @@ impl Journal {
     /// The host's; then the old one is still there.
     pub(crate) fn begin<I: Iterator<Item = Record>>(
         directory: &Path,
+        writing: Writing,
         records: impl Fn() -> I,
     ) -> io::Result<Journal> {
         let begun = State::begin(directory, records())
             .or_else(|_| State::begin(directory, records().filter(|record| !is_listing(record))));
-        let state = Mutex::new(begun?);
-        Ok(Journal { directory: directory.to_owned(), state, syncing: Mutex::default() })
+        let (directory, state) = (directory.to_owned(), Mutex::new(begun?));
+        Ok(Journal { directory, writing, state, syncing: Mutex::default() })
     }
 
     /// Sees to it that the next request's records have room.
@@ -193,7 +203,10 @@ impl Journal {
             entry = if rest.is_empty() { Vec::new() } else { encode(state.mark, &rest) };
         }
         state.unwritten.extend(entry);
-        if let Err(error) = state.write() {
+        let end = state.end();
+        if self.writing == Writing::AtOnce
+            && let Err(error) = state.write_up_to(end)
+        {
             tracing::error!(%error, "the journal cannot be written; changes since then are lost if the node ends now");
         }
     }
@@ -223,24 +236,35 @@ impl Journal {
         if let Some(errno) = state.failure {
             return Err(errno);
         }
-        state.write().map_err(|error| io_errno(&error))?;
-        let condemned = std::mem::take(&mut state.condemned);
-        let length = state.length;
-        if state.synced == length {
-            return Ok(condemned);
-        }
-        let (file, successors) = (Arc::clone(&state.file), std::mem::take(&mut state.successors));
+        let (end, condemned) = (state.end(), state.condemned.len());
+        let is_synced = state.synced == end;
+        let successors = if is_synced { Vec::new() } else { std::mem::take(&mut state.successors) };
         drop(state);
         sync_data(&successors);
-        let synced = file.sync_data();
-        let mut state = self.lock();
-        if let Err(error) = synced {
-            // The kernel says it once, and forgets what it could not write.
-            state.failure = Some(io_errno(&error));
-            return Err(io_errno(&error));
+        if !is_synced {
+            self.sync_up_to(end)?;
         }
-        state.synced = length;
-        Ok(condemned)
+        Ok(self.lock().condemned.drain(..condemned).collect())
+    }
+
+    fn sync_up_to(&self, end: u64) -> Result<(), Errno> {
+        let mut state = self.lock();
+        state.write_up_to(end).map_err(|error| io_errno(&error))?;
+        let file = Arc::clone(&state.file);
+        drop(state);
+        let synced = file.sync_data().map_err(|error| io_errno(&error));
+        match synced {
+            Ok(()) => self.lock().synced = end,
+            // The kernel says it once, and forgets what it could not write.
+            Err(errno) => self.lock().failure = Some(errno),
+        }
+        synced
+    }
+
+    /// Whether something was appended that is not on disk for certain.
+    pub(crate) fn is_ahead_of_disk(&self) -> bool {
+        let state = self.lock();
+        state.synced < state.end() || state.failure.is_some()
     }
 
     /// Whether it should be [begun anew](Journal::begin_anew).
@@ -276,13 +300,18 @@ impl Journal {
 }
 
 impl State {
+    /// Its length with all that was appended.
+    fn end(&self) -> u64 {
+        self.length + self.unwritten.len() as u64
+    }
+
     fn has_room(&self, bytes: u64) -> bool {
-        self.length + self.unwritten.len() as u64 + bytes <= self.room
+        self.end() + bytes <= self.room
     }
 
     /// Whether so many bytes more have room, if need be after asking for some.
     fn make_room(&mut self, bytes: u64) -> bool {
-        let room = self.length + self.unwritten.len() as u64 + bytes + ROOM_BYTES;
+        let room = self.end() + bytes + ROOM_BYTES;
         self.has_room(bytes) || self.reserve(room)
     }
 
@@ -317,10 +346,11 @@ impl State {
     }
 
     /// Writes what is not written, wholly or not at all: a part is written over by the next attempt.
-    fn write(&mut self) -> io::Result<()> {
-        self.file.write_all_at(&self.unwritten, self.length)?;
-        self.length += self.unwritten.len() as u64;
-        self.unwritten.clear();
+    fn write_up_to(&mut self, end: u64) -> io::Result<()> {
+        let bytes = usize::try_from(end.saturating_sub(self.length)).map_err(io::Error::other)?;
+        self.file.write_all_at(&self.unwritten[..bytes], self.length)?;
+        self.length += bytes as u64;
+        self.unwritten.drain(..bytes);
         Ok(())
     }
 
@@ -405,7 +435,7 @@ mod tests {
     #[test]
     fn a_new_journal_comes_after_the_data_of_successors() {
         let directory = tempfile::tempdir().unwrap();
-        let journal = Journal::begin(directory.path(), std::iter::empty).unwrap();
+        let journal = Journal::begin(directory.path(), Writing::AtOnce, std::iter::empty).unwrap();
         journal.note_successor(Ino(7));
         let mut synced: Vec<Ino> = Vec::new();
         journal.begin_anew(std::iter::empty(), |files| synced = files.to_vec()).unwrap();
@@ -413,9 +443,31 @@ mod tests {
     }
 
     #[test]
+    fn records_that_are_held_back_follow_the_data_of_their_sync() {
+        let directory = tempfile::tempdir().unwrap();
+        let journal = Journal::begin(directory.path(), Writing::AtSync, std::iter::empty).unwrap();
+        let written = || {
+            let mut records = 0;
+            Journal::scan(directory.path(), |_| records += 1).unwrap();
+            records
+        };
+        journal.append(&[Record::Gone(Ino(7))]);
+        let sync_data = |_: &[Ino]| {
+            assert_eq!(written(), 0);
+            journal.append(&[Record::Gone(Ino(8))]);
+        };
+        journal.sync(sync_data).unwrap();
+        assert_eq!((written(), journal.is_ahead_of_disk()), (1, true));
+        journal.sync(|_| ()).unwrap();
+        assert_eq!((written(), journal.is_ahead_of_disk()), (2, false));
+    }
+
+    #[test]
     fn bytes_of_a_user_in_a_torn_entry_are_no_records() {
         let [directory, other] = [(); 2].map(|()| tempfile::tempdir().unwrap());
-        let begin = |place: &tempfile::TempDir| Journal::begin(place.path(), std::iter::empty);
+        let begin = |place: &tempfile::TempDir| {
+            Journal::begin(place.path(), Writing::AtOnce, std::iter::empty)
+        };
         let forged = encode(begin(&other).unwrap().lock().mark, &[Record::Gone(Ino(7))]);
         let name = [forged, vec![0; 8]].concat();
         begin(&directory).unwrap().append(&[Record::Name { dir: Ino::ROOT, name, ino: None }]);
@@ -429,7 +481,10 @@ mod tests {
     fn a_bad_byte_costs_few_records_even_if_no_copy_can_be_kept() {
         let directory = tempfile::tempdir().unwrap();
         let path = path(directory.path());
-        Journal::begin(directory.path(), || (0..1000).map(|ino| Record::Gone(Ino(ino)))).unwrap();
+        Journal::begin(directory.path(), Writing::AtOnce, || {
+            (0..1000).map(|ino| Record::Gone(Ino(ino)))
+        })
+        .unwrap();
         let mut bytes = fs::read(&path).unwrap();
         let first = HEADING.len() + encode(Mark::default(), &[]).len();
         bytes[first + HEAD_BYTES] ^= 1;

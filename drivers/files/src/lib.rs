@@ -52,7 +52,8 @@ mod volumes;
 mod watches;
 
 pub use authority::{
-    Authority, Backing, Earlier, HANDLES_MAX, User, View, VolumeConfig, mark, path_of, steward,
+    Authority, Backing, Durability, Earlier, HANDLES_MAX, User, View, VolumeConfig, mark, path_of,
+    steward,
 };
 pub use check::{Checked, check};
 pub use link::Link;

@@ -128,7 +128,7 @@ impl Objects {
         sizes(&self.root)
     }
 
-    /// Has the data of some files on disk, as far as the host can: errors are [kept](Objects::take_loss) for who syncs them himself.
+    /// Has the data and times of some files on disk, as far as the host can: errors are [kept](Objects::take_loss) for who syncs them himself.
     pub(crate) fn flush(&self, files: &[Ino]) {
         /// More are sooner done with all else.
         const SINGLY_MAX: usize = 32;
@@ -141,7 +141,7 @@ impl Objects {
         }
         for &ino in files {
             let synced = match self.open(ino) {
-                Ok(Some(object)) => object.sync_data().map_err(|error| io_errno(&error)),
+                Ok(Some(object)) => object.sync_all().map_err(|error| io_errno(&error)),
                 Ok(None) => Ok(()),
                 // syncfs(2) needs no further descriptor.
                 Err(_) => *all,

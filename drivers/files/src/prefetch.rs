@@ -172,7 +172,7 @@ impl Fetch<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Earlier, LowerConfig, VolumeConfig, loopback::Loopback};
+    use crate::{Durability, Earlier, LowerConfig, VolumeConfig, loopback::Loopback};
     use std::{fs, path::Path};
 
     /// With a file `f` of the lower that was looked up. No task follows the lower: the tests never yield.
@@ -181,7 +181,13 @@ mod tests {
         let [lower, upper] = places.each_ref().map(|place| place.path().to_path_buf());
         let (me, path, shown) = (NodeId(1), lower.join("f"), LowerConfig::default());
         fs::write(&path, "old").unwrap();
-        let volume = VolumeConfig { lower, upper, lasts: false, earlier: Earlier::Over, shown };
+        let volume = VolumeConfig {
+            lower,
+            upper,
+            durability: Durability::Never,
+            earlier: Earlier::Over,
+            shown,
+        };
         let files = Files::with_link(Loopback::default().link(me), me, me, Some(volume)).unwrap();
         let authority = files.0.authority.as_deref().unwrap();
         let outcome = Outcome { at_once: true, ..Outcome::of(FileReply::Done) };

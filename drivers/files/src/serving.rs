@@ -7,7 +7,7 @@
 //! Invariant: the threads of the mesh answer only what memory has.
 
 use crate::{
-    Files, RECALL_DEADLINE,
+    Authority, Files, RECALL_DEADLINE,
     authority::{Again, Done, Effort, Outcome, Served},
     faults, host,
     mapped::{Closed, filled_by, outgrown_ends},
@@ -302,8 +302,23 @@ impl Files {
         });
     }
 
-    /// Gives an answer after the recalls that it depends on.
+    /// Gives an answer after the sync and the recalls that it depends on.
     pub(crate) fn conclude(
+        &self,
+        outcome: Outcome,
+        done: impl FnOnce(FileAnswer, Vec<u8>) + Send + 'static,
+    ) {
+        if !self.tree().is_some_and(Authority::is_ahead_of_disk) {
+            return self.answer_after_recalls(outcome, done);
+        }
+        let files = self.clone();
+        self.0.runtime.spawn(async move {
+            files.await_disk().await;
+            files.answer_after_recalls(outcome, done);
+        });
+    }
+
+    fn answer_after_recalls(
         &self,
         outcome: Outcome,
         done: impl FnOnce(FileAnswer, Vec<u8>) + Send + 'static,
@@ -380,7 +395,9 @@ pub(crate) fn to_peer(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Earlier, LowerConfig, REQUEST_DEADLINE, VolumeConfig, loopback::Loopback};
+    use crate::{
+        Durability, Earlier, LowerConfig, REQUEST_DEADLINE, VolumeConfig, loopback::Loopback,
+    };
     use dunix_wire::files::{Caller, Name, OpenMode, unpack};
     use std::{fs, path::Path};
 
@@ -401,7 +418,13 @@ mod tests {
         fs::create_dir_all(&lower).unwrap();
         fs::create_dir_all(&upper).unwrap();
         let shown = LowerConfig::default();
-        let volume = VolumeConfig { lower, upper, lasts: false, earlier: Earlier::Over, shown };
+        let volume = VolumeConfig {
+            lower,
+            upper,
+            durability: Durability::Never,
+            earlier: Earlier::Over,
+            shown,
+        };
         Files::with_link(Loopback::default().link(ME), ME, ME, Some(volume)).unwrap()
     }
 

@@ -5,7 +5,7 @@ mod common;
 mod support;
 
 use common::{in_private_namespace, shell};
-use dunix_files::{Earlier, Files, LowerConfig, VolumeConfig, Volumes};
+use dunix_files::{Durability, Earlier, Files, LowerConfig, VolumeConfig, Volumes};
 use dunix_ids::{NodeId, VolumeId};
 use std::{
     fs,
@@ -37,7 +37,7 @@ impl Pair {
             let volume = (number == 1).then(|| VolumeConfig {
                 lower: "/".into(),
                 upper: dir.join("upper"),
-                lasts: false,
+                durability: Durability::Never,
                 earlier: Earlier::Over,
                 shown: shown.clone(),
             });

@@ -311,6 +311,7 @@ impl Greeter {
             link,
             lane,
             trusts,
+            is_durable: self.config.is_durable,
         };
         say(stream, Kind::Hello, to.0.into(), &hello.encode()).await
     }
@@ -395,5 +396,6 @@ fn nameless() -> ConnectError {
 
 fn peer(address: Ipv6Addr, hello: &Hello, trusts: bool) -> Peer {
     let (node, name, port) = (hello.node, hello.name.clone(), hello.port);
-    Peer { node, name, address, port, instance: hello.instance, is_plain: trusts && hello.trusts }
+    let Hello { instance, is_durable, .. } = *hello;
+    Peer { node, name, address, port, instance, is_plain: trusts && hello.trusts, is_durable }
 }

@@ -11,6 +11,8 @@
 //! **A founder whose process ends without a word** is waited for, too: its machine's kernel closes its connections, which nothing else does. What
 //! it had done and not answered is asked again then, so it has to know by itself. Its next life finds the others by what it
 //! [knew](Mesh::known). It may yet live, if something on the way has reset all connections (`members/ends.rs`), or may have forgotten the fabric: who waits asks wherever it was.
+//!
+//! **A [durable](crate::MeshConfig::is_durable) founder that falls silent** is waited for alike, without a lease: it may only be cut off.
 
 use crate::{
     Mesh, MeshError,

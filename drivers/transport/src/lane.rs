@@ -65,6 +65,11 @@ impl LaneError {
         self.is_reset() || matches!(self, LaneError::Ended)
     }
 
+    /// Whether the loss of the peer's machine looks like this.
+    pub(crate) fn may_be_outage(&self) -> bool {
+        matches!(self, LaneError::Silent | LaneError::Socket(_))
+    }
+
     /// Whether the connection was reset: by the kernel of a process that has ended with bytes unread, or by anything on the way.
     pub(crate) fn is_reset(&self) -> bool {
         use ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset};

@@ -89,6 +89,8 @@ pub struct MeshConfig {
     pub admits: bool,
     /// The founder: what it [knew](Mesh::rest) when it rested.
     pub rested: Option<Rested>,
+    /// The founder: its next life goes on even after a loss of power, so others wait for it when it falls silent.
+    pub is_durable: bool,
     pub name: String,
     pub network: Network,
     /// Peers with an address in one of these are spoken to in plain text once they are proven, if they trust this node's address, too.
@@ -141,6 +143,8 @@ pub struct Peer {
     pub instance: u64,
     /// What is exchanged with it is not encrypted; see [`MeshConfig::trusted`].
     pub is_plain: bool,
+    /// See [`MeshConfig::is_durable`].
+    pub is_durable: bool,
 }
 
 /// What happened to a peer.

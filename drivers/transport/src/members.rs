@@ -274,7 +274,7 @@ impl Members {
     }
 
     fn handle_made(&mut self, node: NodeId, link: u64, made: Made) {
-        self.end_reset_links(|other| other.member() == node.member() && other < node);
+        self.end_former_links(|other| other.member() == node.member() && other < node);
         self.ready.insert((node, link), made);
         self.step(Input::LinkUp { node, link });
         self.ready.remove(&(node, link));

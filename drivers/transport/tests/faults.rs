@@ -222,6 +222,7 @@ impl ByHand {
             link: 1,
             lane,
             trusts: false,
+            is_durable: false,
         };
         self.frame(Kind::Hello, &hello.encode()).await;
         let mut head = [0; HEADER_BYTES];

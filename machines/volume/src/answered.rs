@@ -42,6 +42,13 @@ impl Answered {
         self.0.range((node, number)..=(node, number.saturating_add(later))).next().is_some()
     }
 
+    /// Where a change has appended data, unless one of so many after it was made, too.
+    #[must_use]
+    pub fn last_appended(&self, node: NodeId, number: u64, later: u64) -> Option<Appended> {
+        let mut made = self.0.range((node, number)..=(node, number.saturating_add(later)));
+        *made.next_back().filter(|((_, last), _)| *last == number)?.1
+    }
+
     /// Notes a change that is made now. Returns the record of it, once.
     pub fn note(
         &mut self,
@@ -99,6 +106,8 @@ mod tests {
         answered.note(NodeId(3), 1, None);
         answered.settle(A, Once { number: 3, answered: 2 });
         assert!(!answered.has(A, 1) && answered.has(A, 2) && answered.has(NodeId(3), 1));
+        let last = |number, later| answered.last_appended(A, number, later);
+        assert_eq!([last(2, 9), last(1, 1)], [Some(appended), None]);
         answered.check_appended(|appended| appended.end < 10);
         assert!(!answered.has(A, 2), "to be written");
         answered.note(NodeId(3), CHANGES_MAX as u64 + 2, None);

@@ -123,6 +123,7 @@ impl FabricKeys {
             key_pem: String::new(),
             authority: NodeId(AUTHORITY),
             root: Root::Cow,
+            durable: false,
             spread: self.spread,
             baseline: self.baseline.clone(),
             cpus: all_cpus(),

@@ -26,7 +26,7 @@ const ANSWER_SECONDS_MAX: Duration = Duration::from_secs(15);
 const MOVE_SECONDS_MAX: Duration = Duration::from_secs(600);
 /// How long a change of volumes may take, which every node has to follow.
 const VOLUME_SECONDS_MAX: Duration = Duration::from_secs(90);
-/// How long a founder may take to rest: it waits in turn for its volumes to move, for its programs, for recalls and thrice for its peers, and then writes.
+/// How long a founder may take to rest: it waits in turn for its volumes to move, for its programs, for recalls, thrice for its peers, and for its disk.
 const REST_SECONDS_MAX: Duration = Duration::from_secs(100);
 /// Most entries of a list that a client takes.
 const LIST_ENTRIES_MAX: usize = 1 << 20;

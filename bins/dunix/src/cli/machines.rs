@@ -53,7 +53,7 @@ fn members() -> RangedI64ValueParser<u32> {
 /// Runs until interrupted; the node's processes end with it. The first node, n1, serves the tree (a copy-on-write view of
 /// its machine's root) and lets the others in, at any time. A node that ended or was cut off comes back with
 /// the same file, without the programs that ran on it. When n1 is ended, or its daemon crashes, the programs of the others wait
-/// for it, for half an hour at most; if its machine loses power or is cut off, they end. See dunix-drain(1). What was written in the
+/// for it, for half an hour at most; if its machine loses power, they end, unless it is --durable. See dunix-drain(1). What was written in the
 /// fabric is kept on n1's machine, in /var/lib/dunix/NAME.files; remove that folder to begin anew.
 ///
 /// The nodes are either all on one link, where they find each other (--interface), or each reaches all others' machines
@@ -64,6 +64,7 @@ Examples:
   dunix node n2.json --interface eth1         machines on one link; n2.json was written by dunix init
   dunix node n1.json                          machines anywhere: the first one listens on port 4747
   dunix node n2.json --peer 192.0.2.1         and the others ask it
+  dunix node n1.json --durable                the others' programs outlast a loss of this machine's power
   dunix node n2.json --cpus 2 --memory 8G     a part of this machine: the rest stays yours
   dunix node n2.json --baseline x86-64-v3,aes    machines with different processors
   dunix node n2.json --group staff            its members need not be root to use the fabric
@@ -117,6 +118,13 @@ pub struct NodePlaceArgs {
     /// see everything all the same.
     #[arg(long, value_name = "LEVEL[,FEATURE...]")]
     pub baseline: Option<Baseline>,
+    /// n1 only: have each change of a file on disk before it counts, so that programs of other nodes outlast a loss of this machine's power
+    ///
+    /// They stand still until n1 is back, for half an hour at most; so do those of nodes that are cut off from it, which end when they reach it
+    /// again. Changes wait for the disk, as on NFS with `sync`: for one that syncs quickly, or for long jobs that write little. Volumes are not
+    /// meant. Other nodes ignore it, so that all can have the same options.
+    #[arg(long)]
+    pub durable: bool,
     /// Let programs of this node reach other machines, as those of this machine do (needs slirp4netns)
     #[arg(long)]
     pub outside: bool,

@@ -58,6 +58,7 @@ pub(super) fn be_node(file: &Path, args: &NodePlaceArgs) -> Result<u8, LabError>
     let baseline = args.baseline.or(of_file);
     baseline.into_iter().try_for_each(check_baseline)?;
     node.baseline = baseline.map(|baseline| baseline.to_string());
+    node.durable = args.durable && node.node == node.authority;
     let place = match &args.interface {
         Some(interface) => {
             node.port = None;

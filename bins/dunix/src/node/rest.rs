@@ -7,7 +7,7 @@
 //!  started:  that is read ─► the others are found ─► the drivers go on with it, or ask them what they have ─► so do the others
 //! ```
 //! Invariants: what a rest has written counts for the next start only, and only if somebody has waited: the tree has changed since otherwise.
-//! What was there at a crash counts until the machine starts anew: its kernel has all that was acknowledged.
+//! What was there at a crash counts until the machine starts anew: its kernel has all that was acknowledged. Of a durable tree its disk has.
 
 use dunix_coordination::{Key, Register, Store};
 use dunix_files::{Earlier, Files};
@@ -46,6 +46,8 @@ enum LastEnd {
     Rested(Box<Parts>),
     /// Unless it lives: so it is written beforehand. The kernel's life of then.
     Crashed(String),
+    /// The same with a durable tree, whatever has become of the kernel.
+    Lost,
 }
 
 /// What each of its drivers knew for the others.
@@ -84,7 +86,7 @@ impl Known {
                 let tree = parts.tree.take().map_or(Earlier::Over, Earlier::Rested);
                 (tree, *parts, false)
             }
-            LastEnd::Crashed(_) => {
+            LastEnd::Crashed(_) | LastEnd::Lost => {
                 (Earlier::Crashed(self.mesh.others().collect()), Parts::default(), true)
             }
         }
@@ -99,20 +101,20 @@ fn boot() -> io::Result<String> {
     fs::read_to_string(BOOT)
 }
 
-/// Takes what this node knew in its last life, if others may wait for it.
-pub(super) fn take(store: Arc<dyn Store>) -> Option<Known> {
+/// Takes what this node knew in its last life, if others may wait for it. `is_durable`: its tree is in this one, from now on.
+pub(super) fn take(store: Arc<dyn Store>, is_durable: bool) -> Option<Known> {
     let kept = register(store.clone());
     let known = Known::read(store).unwrap_or_else(|error| {
         tracing::error!(%error, "who waits for this node waits in vain");
         None
     });
     let is_of_now = |known: &Known| match &known.end {
-        LastEnd::Rested(_) => true,
+        LastEnd::Rested(_) | LastEnd::Lost => true,
         LastEnd::Crashed(then) => boot().is_ok_and(|now| now == *then),
     };
     let known = known.filter(is_of_now)?;
     // This life may crash before it has written anything, and is not to be lived again.
-    let is_noted = known.mesh.next_life().map(|mesh| note(&kept, mesh));
+    let is_noted = known.mesh.next_life().map(|mesh| note(&kept, mesh, is_durable));
     if let Some(Err(error)) = is_noted {
         tracing::error!(%error, "what this node knew may be used again");
         return None;
@@ -130,21 +132,23 @@ pub(super) async fn deserted(processes: &Processes) {
 }
 
 /// Writes what a next life needs if this one crashes.
-fn note(kept: &Register<Known>, mesh: Rested) -> io::Result<()> {
-    kept.write(&Known::new(mesh, LastEnd::Crashed(boot()?)))
+fn note(kept: &Register<Known>, mesh: Rested, is_durable: bool) -> io::Result<()> {
+    let end = if is_durable { LastEnd::Lost } else { LastEnd::Crashed(boot()?) };
+    kept.write(&Known::new(mesh, end))
 }
 
 /// Has what the founder knows of the others ready for its next life, as long as it lives.
 #[derive(Clone)]
 pub(super) struct Diary {
     kept: Register<Known>,
+    is_durable: bool,
     /// It rests: the last word is written.
     is_closed: Arc<Mutex<bool>>,
 }
 
 impl Diary {
-    pub(super) fn begin(store: Arc<dyn Store>, mesh: &Mesh) -> Diary {
-        let diary = Diary { kept: register(store), is_closed: Arc::default() };
+    pub(super) fn begin(store: Arc<dyn Store>, mesh: &Mesh, is_durable: bool) -> Diary {
+        let diary = Diary { kept: register(store), is_durable, is_closed: Arc::default() };
         let writer = diary.clone();
         mesh.keep_known(move |known| writer.note(known));
         diary
@@ -155,7 +159,7 @@ impl Diary {
         if *is_closed {
             return;
         }
-        if let Err(error) = note(&self.kept, mesh) {
+        if let Err(error) = note(&self.kept, mesh, self.is_durable) {
             tracing::warn!(%error, "if this node crashes, the others wait in vain");
         }
     }
@@ -221,6 +225,8 @@ impl Founder {
         let (tree, locks, ports) = (self.tree.clone(), self.locks.granted(), self.names.ports());
         let (keepers, diary) = (self.processes.keepers(), self.diary.clone());
         let written = tokio::task::spawn_blocking(move || {
+            // What is written next counts however the machine is switched off.
+            super::tree::sync()?;
             let parts = Parts { tree: Some(tree.left()), locks, ports, keepers };
             diary.close(&Known::new(mesh, LastEnd::Rested(Box::new(parts))))
         });
@@ -241,14 +247,31 @@ mod tests {
         // The first node, of founding 7, has admitted the second, and is linked with nobody.
         let short = ([1_u8, 7, 1, 2, 2, 0, 0], LastEnd::Rested(Box::default()));
         Register::new(store.clone(), Key::Members, VERSION).write(&short).unwrap();
-        let mut mesh = take(store.clone()).unwrap().mesh;
+        let mut mesh = take(store.clone(), false).unwrap().mesh;
         assert_eq!(mesh.nodes(), [NodeId(1)]);
 
         mesh.admissions.give_up(NodeId(2));
-        note(&register(store.clone()), mesh).unwrap();
+        note(&register(store.clone()), mesh, false).unwrap();
         for _life in 0..2 {
-            assert!(take(store.clone()).unwrap().mesh.admissions.is_given_up(NodeId(2)));
+            assert!(take(store.clone(), false).unwrap().mesh.admissions.is_given_up(NodeId(2)));
         }
+        fs::remove_dir_all(path).unwrap();
+    }
+
+    #[test]
+    fn after_a_new_start_of_the_machine_only_a_durable_tree_goes_on() {
+        let path = std::env::temp_dir().join(format!("dunix-boots-{}", std::process::id()));
+        fs::create_dir(&path).unwrap();
+        let store: Arc<dyn Store> = Arc::new(Directory::new(&path));
+        let kept = register(store.clone());
+        let mesh = || dunix_wire::decode::<Rested>(&[1, 7, 1, 2, 2, 0, 0]).unwrap();
+        kept.write(&Known::new(mesh(), LastEnd::Crashed("another".into()))).unwrap();
+        assert!(take(store.clone(), true).is_none());
+
+        note(&kept, mesh(), true).unwrap();
+        assert!(take(store, false).is_some());
+        let end = kept.read().unwrap().unwrap().end;
+        assert!(matches!(end, LastEnd::Crashed(_)), "this life promises less");
         fs::remove_dir_all(path).unwrap();
     }
 }

@@ -180,7 +180,11 @@ async fn serve_node(start: Start) -> Result<End> {
     // What outlives the fabric.
     let store = (config.admits && config.node == config.authority)
         .then(|| Arc::new(Directory::new(tree::UPPER)) as Arc<dyn Store>);
-    let known = store.clone().and_then(rest::take);
+    if config.durable {
+        // Before that is promised: an earlier life may have left something to the kernel.
+        tree::sync().context("the tree's disk")?;
+    }
+    let known = store.clone().and_then(|store| rest::take(store, config.durable));
     let rested = known.as_ref().map(|known| known.mesh.clone());
     let mesh = match join_mesh(&config, machine.clone(), rested, &admin).await {
         // Without a word, so that those who are left wait for a founder's next life.
@@ -194,7 +198,7 @@ async fn serve_node(start: Start) -> Result<End> {
     // What it knew is of use only if somebody has waited.
     let known = known.filter(|_| mesh.node() != config.node);
     (config.node, config.authority) = (mesh.node(), mesh.founder());
-    let diary = store.clone().map(|store| Diary::begin(store, &mesh));
+    let diary = store.clone().map(|store| Diary::begin(store, &mesh, config.durable));
     let left = known.as_ref().map(|known| known.mesh.nodes());
     let is_back = left.is_some();
     let (earlier, Parts { locks, ports, keepers, .. }, asks) =
@@ -375,6 +379,7 @@ async fn join_mesh(
         founder: config.authority,
         admits: config.admits,
         rested,
+        is_durable: config.durable,
         name: config.name.clone(),
         network,
         trusted,

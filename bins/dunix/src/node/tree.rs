@@ -3,7 +3,7 @@
 
 use anyhow::{Context, Result};
 use dunix_admin_api::{NodeConfig, Root};
-use dunix_files::{Earlier, Files, LowerConfig, SetIdProgram, VolumeConfig};
+use dunix_files::{Durability, Earlier, Files, LowerConfig, SetIdProgram, VolumeConfig};
 use dunix_lab::{SET_IDS_FILE, STORE_DIRECTORY};
 use dunix_linux::guest_space::TreeSource;
 use dunix_transport::Mesh;
@@ -58,6 +58,11 @@ pub(super) async fn serve(
     Ok(files)
 }
 
+/// Waits until the disk has all that this machine's kernel has of the tree.
+pub(super) fn sync() -> std::io::Result<()> {
+    Ok(rustix::fs::syncfs(fs::File::open(UPPER)?)?)
+}
+
 /// Waits until the authority answers: it may still be on its way to the link, or opening its volume.
 async fn wait_for_authority(config: &NodeConfig, mesh: &Mesh) -> Result<()> {
     let question = pack(&FileCall::Ask(FileRequest::Statfs), &[]);
@@ -82,7 +87,11 @@ fn volume(config: &NodeConfig, earlier: Earlier) -> Result<VolumeConfig> {
     Ok(VolumeConfig {
         lower: LOWER.into(),
         upper: UPPER.into(),
-        lasts: config.admits,
+        durability: match (config.admits, config.durable) {
+            (false, _) => Durability::Never,
+            (true, false) => Durability::OnSync,
+            (true, true) => Durability::OnAnswer,
+        },
         earlier,
         shown: LowerConfig { set_ids, ..LowerConfig::default() },
     })

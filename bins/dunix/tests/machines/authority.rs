@@ -2,7 +2,7 @@
 //! one, which has cached what was before, see what they see without the fault.
 
 use crate::rig::{Keys, Link, Machine};
-use crate::{UP, start_with_fault, up};
+use crate::{UP, start_with, up};
 
 /// A point, and what `authority.py` does to get there.
 type Fault = (&'static str, &'static str);
@@ -48,7 +48,8 @@ fn act(machine: &Machine, folder: &str, what: &str) -> String {
     machine.dunix(&["run", "--local", "--", "/usr/bin/python3", "-Bc", program, folder, what])
 }
 
-fn check(name: &str, faults: &[Fault]) {
+/// `options`: those of the first node.
+fn check(name: &str, options: &[&str], faults: &[Fault]) {
     let link = Link::new(3);
     let keys = Keys::new(name, 3);
     let [mut one, two, three] = [1, 2, 3].map(|node| up(&link, &keys, node));
@@ -64,7 +65,7 @@ fn check(name: &str, faults: &[Fault]) {
         }
         let expected = seen(&calm);
         drop(one);
-        one = start_with_fault(&link, &keys, 1, point);
+        one = start_with(&link, &keys, (1, options), point);
         one.wait_until_says(UP);
         assert_eq!(seen(&struck), expected, "{point}: {what}");
         assert!(one.has_crashed(), "{what} does not get to {point}");
@@ -78,11 +79,18 @@ fn check(name: &str, faults: &[Fault]) {
 
 #[test]
 fn changes_are_made_once_though_the_authority_is_killed() {
-    check("struck", &SOME);
+    check("struck", &[], &SOME);
+}
+
+/// It has written data then, and not their records.
+#[test]
+fn changes_are_made_once_though_a_durable_authority_is_killed() {
+    check("durable-struck", &["--durable"], &SOME);
 }
 
 #[test]
 #[ignore = "takes minutes: part of `cargo xtask test --full`"]
 fn the_authority_may_be_killed_at_every_point() {
-    check("all-struck", &OTHERS);
+    check("all-struck", &[], &OTHERS);
+    check("all-durable", &["--durable"], &OTHERS);
 }

@@ -13,7 +13,7 @@ const COUNT: [&str; 5] = ["run", "--", "sh", "-c", "cat /srv/log 2>/dev/null | w
 
 /// Starts a program on a machine that has a lock, a file without a name, and a log, of which others see each line at once. With each line it
 /// does `more`, until `/srv/go` is there.
-fn begin_log(machine: &Machine, more: &str) -> Child {
+pub(crate) fn begin_log(machine: &Machine, more: &str) -> Child {
     let script = format!(
         "exec 9> /srv/lock; flock 9; echo kept > /srv/gone; exec 8< /srv/gone; rm /srv/gone; n=0
         until test -e /srv/go; do n=$((n + 1)); echo $n >> /srv/log || exit 3; {more}
@@ -27,7 +27,7 @@ fn begin_log(machine: &Machine, more: &str) -> Child {
 }
 
 /// All know each other, and the program of [`begin_log`] has its lock still and writes on.
-fn check_log(machines: [&Machine; 3]) {
+pub(crate) fn check_log(machines: [&Machine; 3]) {
     for machine in machines {
         assert!(lists(&["n1", "n2", "n3"])(&machine.dunix(&["nodes", "--json"])));
     }
@@ -39,7 +39,7 @@ fn check_log(machines: [&Machine; 3]) {
 }
 
 /// Ends the program of [`begin_log`], which has lost nothing. Returns the log.
-fn end_log(machine: &Machine, program: Child) -> String {
+pub(crate) fn end_log(machine: &Machine, program: Child) -> String {
     machine.dunix(&["run", "--node", "n3", "--", "touch", "/srv/go"]);
     let ended = program.wait_with_output().expect("wait");
     let log = machine.dunix(&["run", "--", "cat", "/srv/log"]);
@@ -255,13 +255,13 @@ const WORK: &str = "mkdir -p /srv/$1 && cd /srv/$1 && git init -q . && n=0
     git fsck --strict 2>&1 && test $(git log --oneline | wc -l) = $n && echo $1 has done $n";
 
 /// Starts [`WORK`] under this name.
-fn begin_work(machine: &Machine, place: &str, name: &str) -> Child {
+pub(crate) fn begin_work(machine: &Machine, place: &str, name: &str) -> Child {
     let mut command = machine.command(&["run", place, "--", "sh", "-c", WORK, "sh", name]);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().expect("nsenter runs")
 }
 
 /// Waits for the end of [`WORK`], which succeeds.
-fn end_work(program: Child) {
+pub(crate) fn end_work(program: Child) {
     let ended = program.wait_with_output().expect("wait");
     assert!(ended.status.success() && !ended.stdout.is_empty(), "{ended:?}");
 }

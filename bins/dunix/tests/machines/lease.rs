@@ -12,7 +12,7 @@ const MARK: &str = "4711.11";
 const WATCHED_FOR: Duration = Duration::from_secs(1);
 
 /// Whether a process of the host uses processor time (proc(5), `stat`, fields 14 and 15).
-fn computes(pid: Pid) -> bool {
+pub(crate) fn computes(pid: Pid) -> bool {
     let used = || {
         let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).expect("it is there");
         let (_, fields) = stat.rsplit_once(") ").expect("a name");

@@ -9,6 +9,7 @@ mod keys;
 mod lease;
 mod outside;
 mod pids;
+mod power;
 mod rehoming;
 mod rig;
 mod starting;
@@ -28,8 +29,14 @@ fn start(link: &Link, keys: &Keys, node: u32) -> Machine {
 
 /// Starts a node that has a fault at this point.
 fn start_with_fault(link: &Link, keys: &Keys, node: u32, fault: &str) -> Machine {
-    let space = &link.spaces[node as usize - 1];
-    Machine::start_with_fault(space, &["node", &keys.file(node), "--interface", "port"], fault)
+    start_with(link, keys, (node, &[]), fault)
+}
+
+/// The same of one with further options.
+fn start_with(link: &Link, keys: &Keys, (node, options): (u32, &[&str]), fault: &str) -> Machine {
+    let (space, file) = (&link.spaces[node as usize - 1], keys.file(node));
+    let arguments = [&["node", &file, "--interface", "port"], options].concat();
+    Machine::start_with_fault(space, &arguments, fault)
 }
 
 /// Starts a machine's node and waits until it takes part.

@@ -3,6 +3,7 @@
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open};
 use std::collections::BTreeSet;
+use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
@@ -12,8 +13,8 @@ use std::sync::mpsc::{self, Receiver};
 use std::time::{Duration, Instant};
 
 pub(crate) const DUNIX: &str = env!("CARGO_BIN_EXE_dunix");
-/// How long a machine's node may take to end after SIGTERM.
-const ENDS_WITHIN: Timespec = Timespec { tv_sec: 10, tv_nsec: 0 };
+/// How long a machine's node may take to end after SIGTERM. The first one waits for a disk that other tests write to.
+const ENDS_WITHIN: Timespec = Timespec { tv_sec: 25, tv_nsec: 0 };
 /// What a node whose daemon was killed takes to end, many times over.
 const SOON: Duration = Duration::from_secs(10);
 /// More than anything that a test waits for may take.
@@ -40,14 +41,24 @@ impl Link {
         ip(&["-n", &link.switch, "link", "add", "bridge", "type", "bridge", "mcast_snooping", "0"]);
         ip(&["-n", &link.switch, "link", "set", "bridge", "up"]);
         for (at, space) in link.spaces.iter().enumerate() {
-            let port = format!("p{at}");
             ip(&["netns", "add", space]);
-            let add = ["-n", &link.switch, "link", "add", &port, "type", "veth", "peer", "port"];
-            ip(&[&add[..], &["netns", space.as_str()]].concat());
-            ip(&["-n", &link.switch, "link", "set", &port, "master", "bridge", "up"]);
-            ip(&["-n", space, "link", "set", "port", "up"]);
+            link.plug(at);
         }
         link
+    }
+
+    fn plug(&self, machine: usize) {
+        let (port, space) = (format!("p{machine}"), self.spaces[machine].as_str());
+        let add = ["-n", &self.switch, "link", "add", &port, "type", "veth", "peer", "port"];
+        ip(&[&add[..], &["netns", space]].concat());
+        ip(&["-n", &self.switch, "link", "set", &port, "master", "bridge", "up"]);
+        ip(&["-n", space, "link", "set", "port", "up"]);
+    }
+
+    /// Gives a machine another cable; what it had on the last one is gone.
+    fn replace(&self, machine: usize) {
+        ip(&["-n", &self.switch, "link", "delete", &format!("p{machine}")]);
+        self.plug(machine);
     }
 
     /// Nothing passes to or from a machine any more, which its own end of the cable does not tell.
@@ -121,6 +132,21 @@ pub(crate) fn disk(space: &str) -> PathBuf {
     std::env::temp_dir().join(space)
 }
 
+/// Gives a machine a file system of its own for `/var/lib`, so that it can [lose power](Mains); false: this host cannot.
+pub(crate) fn add_file_system(space: &str) -> bool {
+    let script = "mkdir -p \"$0/lib\" && mke2fs -q -t ext4 \"$0/image\" 512M && mount -o loop \"$0/image\" \"$0/lib\"";
+    let tried =
+        Command::new("unshare").args(["--mount", "sh", "-c", script]).arg(disk(space)).output();
+    await_unmount(space);
+    tried.expect("unshare runs").status.success()
+}
+
+fn await_unmount(space: &str) {
+    let devices =
+        || Command::new("losetup").arg("--associated").arg(disk(space).join("image")).output();
+    wait_until("it is unmounted", || devices().expect("losetup runs").stdout.is_empty());
+}
+
 /// Waits for what nobody announces.
 pub(crate) fn wait_until(what: &str, is_so: impl Fn() -> bool) {
     let since = Instant::now();
@@ -143,7 +169,7 @@ fn listen(node: &mut Child, space: &str) -> Receiver<String> {
     let (sender, receiver) = mpsc::channel();
     let kept = std::env::var_os("DUNIX_KEEP_LOGS").map(|directory| {
         let name = format!("{space}-{}", node.id());
-        std::fs::File::create(Path::new(&directory).join(name)).expect("writable")
+        File::create(Path::new(&directory).join(name)).expect("writable")
     });
     std::thread::spawn(move || {
         for line in said.lines().map_while(Result::ok) {
@@ -180,6 +206,7 @@ impl Machine {
         let script = "exec 9<\"$SPACE\" && mkdir -p \"$DISK/run\" \"$DISK/lib\" \"$DISK/srv\" \
              && case $DUNIX in /srv/*) ;; *) mount --bind \"$DISK/srv\" /srv ;; esac \
              && mount --bind \"$DISK/run\" /run && mount --bind \"$DISK/lib\" /var/lib \
+             && { ! test -e \"$DISK/image\" || mount -o loop \"$DISK/image\" /var/lib; } \
              && exec nsenter --net=/proc/self/fd/9 \"$DUNIX\" \"$@\"";
         let node = Command::new("setpriv")
             .args(["--pdeathsig", "KILL", "unshare", "--mount", "sh", "-c", script, "machine"])
@@ -225,6 +252,16 @@ impl Machine {
         let node = self.node.id().to_string();
         let status = Command::new("sh").args(["-ec", script, &node, name]).status();
         assert!(status.expect("sh runs").success(), "no {name}");
+    }
+
+    /// Returns what cuts off its power. It is machine `at` of the link, and has a [file system](add_file_system).
+    pub(crate) fn mains<'a>(&self, link: &'a Link, at: usize) -> Mains<'a> {
+        Mains { link, at, file_system: File::open(self.path("var/lib")).expect("it is there") }
+    }
+
+    /// Where this process finds one of its files.
+    pub(crate) fn path(&self, from_root: &str) -> PathBuf {
+        format!("/proc/{}/root/{from_root}", self.node.id()).into()
     }
 
     /// Kills the node's daemon.
@@ -303,6 +340,34 @@ impl Drop for Machine {
     fn drop(&mut self) {
         let _ = self.node.kill();
         let _ = self.node.wait();
+    }
+}
+
+/// The power of a machine.
+pub(crate) struct Mains<'a> {
+    link: &'a Link,
+    at: usize,
+    file_system: File,
+}
+
+impl Mains<'_> {
+    /// Ends its node, if there is one, at this instant and unheard. Its file system loses the data that nobody has synced; names and sizes, too,
+    /// unless it `commits` them (`EXT4_IOC_SHUTDOWN`).
+    pub(crate) fn cut(self, machine: Option<Machine>, commits: bool) {
+        let Mains { link, at, file_system } = self;
+        machine.iter().for_each(|machine| machine.signal_daemon(Signal::STOP));
+        link.cut(at);
+        let flags = if commits { 1 } else { 2 };
+        let script = format!("import fcntl; fcntl.ioctl(3, 0x8004587d, bytes([{flags}, 0, 0, 0]))");
+        let shut = Command::new("sh")
+            .args(["-c", "exec /usr/bin/python3 -Ic \"$0\" 3<&0 </dev/null", &script])
+            .stdin(file_system)
+            .status();
+        assert!(shut.expect("python3 runs").success());
+        drop(machine);
+        await_unmount(&link.spaces[at]);
+        // A new cable: the host would go on sending the ends of its connections.
+        link.replace(at);
     }
 }
 

@@ -27,20 +27,42 @@ impl Torn {
         data: &[u8],
     ) -> Option<usize> {
         let gap = self.0.get(&change).filter(|gap| gap.start == size)?;
-        let mut tail = vec![0; data.len().checked_sub(usize::try_from(gap.end - size).ok()?)?];
-        let start = size.checked_sub(tail.len() as u64)?;
-        file.read_exact_at(&mut tail, start).ok()?;
-        data.starts_with(&tail).then_some(tail.len())
+        let there = data.len().checked_sub(usize::try_from(gap.end - size).ok()?)?;
+        fill_in(file, size, &data[..there]).map(|()| there)
     }
 }
 
+/// Completes appended data that end there; `None`: something else is there. After a loss of power a file may have its new size, and zeros
+/// where the disk had not got the bytes: ext4 does.
+fn fill_in(file: &File, end: u64, data: &[u8]) -> Option<()> {
+    let (start, mut found) = (end.checked_sub(data.len() as u64)?, vec![0; data.len()]);
+    file.read_exact_at(&mut found, start).ok()?;
+    if found == data {
+        return Some(());
+    }
+    found.iter().zip(data).all(|(found, byte)| found == byte || *found == 0).then_some(())?;
+    let written = file.write_all_at(data, start);
+    written.inspect_err(|error| tracing::error!(%error, "appended data stay zeros")).ok()
+}
+
 impl Ask<'_> {
+    /// [Completes](fill_in) what an earlier life has appended for a change, unless it has made one of so many `later` ones, and so had those data
+    /// on disk. Returns what others have cached of them.
+    pub(super) fn complete_append(self, number: u64, later: u64, data: &[u8]) -> Recalls {
+        let appended = self.authority.state().answered.last_appended(self.from, number, later);
+        let Some(Appended { ino, end }) = appended else { return Vec::new() };
+        let _changing = self.authority.changing(ino);
+        if let Ok(Some(file)) = self.authority.objects.open(ino) {
+            fill_in(&file, end, data);
+        }
+        self.authority.state().holders.changed_in_place(ino, self.from).recalls
+    }
+
     /// Answers what an earlier life has done. Others may not have heard of it.
-    pub(super) fn made_before(self, request: &FileRequest, payload: &[u8]) -> Verdict {
+    pub(super) fn made_before(self, number: u64, request: &FileRequest, payload: &[u8]) -> Verdict {
+        let completed = self.complete_append(number, 0, payload);
         let recalls = self.with_state(|state| Ok(self.former_recalls(state, request)))?;
-        let mut outcome = self.former_answer(request, payload)?;
-        outcome.recalls.extend(recalls);
-        Ok(outcome)
+        Ok(self.former_answer(request, payload)?.recalling(completed).recalling(recalls))
     }
 
     fn former_recalls(self, state: &mut State, request: &FileRequest) -> Recalls {

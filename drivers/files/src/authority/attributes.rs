@@ -36,6 +36,7 @@ impl Ask<'_> {
         })?;
         if set.atime.or(set.mtime).is_some() && attr.kind == Kind::File {
             let (atime, mtime) = (set.atime.and(Some(attr.atime)), set.mtime.and(Some(attr.mtime)));
+            let _changing = self.authority.changing(ino);
             self.committed().body(ino)?.set_times(self.authority.stores(), atime, mtime);
             // Who has looked meanwhile was lent the object's former times.
             changed.recalls.extend(self.authority.state().holders.changed_attr(ino, self.from));

@@ -1,6 +1,8 @@
 //! Verbs on data.
 
-use super::{Ask, Authority, Effort, Fail, Outcome, State, Verdict, names::Made};
+use super::{
+    Ask, Authority, Effort, Fail, Outcome, State, Verdict, durable::Changing, names::Made,
+};
 use crate::{
     body::Keep,
     host::{date, errno},
@@ -39,7 +41,7 @@ impl Authority {
     }
 }
 
-impl Ask<'_> {
+impl<'a> Ask<'a> {
     pub(super) fn open(self, ino: Ino, open: OpenMode) -> Verdict {
         let attr = self.unnumbered().with_state(|state| state.tree.attr(ino))?;
         let mut recalls = Vec::new();
@@ -93,7 +95,7 @@ impl Ask<'_> {
 
     pub(super) fn write(self, ino: Ino, offset: u64, how: How, data: &[u8]) -> Verdict {
         let (number, this) = (self.number, self.unnumbered());
-        let file = this.writer(ino, Keep::All)?;
+        let (file, _changing) = this.writer(ino, Keep::All)?;
         let write = |part: &[u8]| {
             file.write_at(part, offset).map_err(|error| crate::host::io_errno(&error))
         };
@@ -128,6 +130,7 @@ impl Ask<'_> {
             let answered = state.answered.note(self.from, number, Some(appended));
             self.authority.record(&mut state, answered);
             drop(state);
+            self.authority.make_durable();
             fault::reach("append", "noted");
             write_at_end(file, data).map(|written| (size - there as u64, there + written))
         });
@@ -169,7 +172,7 @@ impl Ask<'_> {
         self.may_take_long()?;
         let flags = u32::try_from(mode).ok().and_then(FallocateFlags::from_bits);
         let flags = flags.ok_or(Errno::EOPNOTSUPP)?;
-        let file = self.writer(ino, Keep::All)?;
+        let (file, _changing) = self.writer(ino, Keep::All)?;
         rustix::fs::fallocate(&file, flags, offset, length).map_err(errno)?;
         date(&file, self.now())?;
         let changed = self.changed_data(ino, false, true)?;
@@ -227,7 +230,7 @@ impl Ask<'_> {
         let Some(source) = self.reader(from.0)? else {
             return Ok(Outcome::of(FileReply::Written(0)));
         };
-        let target = self.writer(to.0, Keep::All)?;
+        let (target, _changing) = self.writer(to.0, Keep::All)?;
         let (mut from_offset, mut to_offset) = (from.1, to.1);
         let length = usize::try_from(length.min(COPY_BYTES_MAX)).map_err(|_| Errno::EINVAL)?;
         let copied = rustix::fs::copy_file_range(
@@ -254,7 +257,8 @@ impl Ask<'_> {
         if attr.kind != Kind::File {
             return Err(Errno::EINVAL.into());
         }
-        let file = self.writer(attr.ino, if size == 0 { Keep::Nothing } else { Keep::All })?;
+        let keep = if size == 0 { Keep::Nothing } else { Keep::All };
+        let (file, _changing) = self.writer(attr.ino, keep)?;
         file.set_len(size).map_err(|error| crate::host::io_errno(&error))?;
         fault::reach("resize", "cut");
         Ok(date(&file, self.now())?)
@@ -271,20 +275,21 @@ impl Ask<'_> {
         Ok(Some(body.reader(stores)?.ok_or(Errno::EIO)?))
     }
 
-    /// Returns the file that a change of data goes to, an object from now on.
-    fn writer(self, ino: Ino, keep: Keep) -> Result<Arc<File>, Fail> {
+    /// Returns the file that a change of data goes to, an object from now on, and what is held until that is made.
+    fn writer(self, ino: Ino, keep: Keep) -> Result<(Arc<File>, Option<Changing<'a>>), Fail> {
         let body = self.body(ino)?;
         let copies = !self.is_object(ino)?;
         if copies {
             self.may_take_long()?;
         } else if let Some(file) = body.open_object() {
-            return Ok(file);
+            return Ok((file, self.authority.changing(ino)));
         } else if matches!(keep, Keep::All) && self.authority.state().tree.needs_object(ino) {
             // A new object would hide the loss of its last one.
             self.reader(ino)?;
         }
         let attr = self.with_state(|state| state.tree.attr(ino))?;
         let file = body.writer(self.authority.stores(), keep, &attr)?;
+        let changing = self.authority.changing(ino);
         if copies {
             fault::reach("copy-up", "copied");
             self.with_state(|state| {
@@ -292,7 +297,7 @@ impl Ask<'_> {
                 Ok(())
             })?;
         }
-        Ok(file)
+        Ok((file, changing))
     }
 
     pub(super) fn add_handle(

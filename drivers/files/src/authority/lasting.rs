@@ -142,9 +142,17 @@ impl Authority {
     /// Waits until all that was changed is on disk, if this volume lasts.
     pub(super) fn sync(&self) -> Result<(), Errno> {
         let Some(journal) = &self.journal else { return Ok(()) };
-        let condemned = journal.sync(|successors| self.objects.flush(successors))?;
+        let condemned = journal.sync(|successors| self.sync_data(successors))?;
         condemned.into_iter().for_each(|ino| self.objects.remove(ino));
         Ok(())
+    }
+
+    /// Has the objects on disk that are to be there before the journal.
+    fn sync_data(&self, successors: &[Ino]) {
+        match &self.durable {
+            Some(durable) => durable.sync(|changed| self.objects.flush(changed)),
+            None => self.objects.flush(successors),
+        }
     }
 
     /// Syncs now and then, and keeps the journal short, as long as anybody else has the volume.
@@ -170,7 +178,7 @@ impl Authority {
         if let Some(journal) = self.journal.as_ref().filter(|journal| journal.is_long()) {
             let mut state = self.state();
             self.record(&mut state, None);
-            let flush = |successors: &[Ino]| self.objects.flush(successors);
+            let flush = |successors: &[Ino]| self.sync_data(successors);
             if let Err(error) = journal.begin_anew(state.all_records(), flush) {
                 tracing::warn!(%error, "the journal cannot be written anew, and grows on");
             }
@@ -182,7 +190,7 @@ impl Authority {
 mod tests {
     use super::*;
     use crate::{
-        LowerConfig, VolumeConfig,
+        Durability, LowerConfig, VolumeConfig,
         authority::{Done, Earlier, Effort, Serve},
     };
     use dunix_wire::files::{
@@ -211,7 +219,8 @@ mod tests {
         fn go_on(&self, earlier: Earlier) -> Authority {
             let (lower, upper) = (self.0.join("lower"), self.0.join("upper"));
             let shown = LowerConfig::default();
-            Authority::open(VolumeConfig { lower, upper, lasts: true, earlier, shown }).unwrap()
+            let durability = Durability::OnSync;
+            Authority::open(VolumeConfig { lower, upper, durability, earlier, shown }).unwrap()
         }
 
         fn journal(&self) -> PathBuf {
@@ -494,6 +503,38 @@ mod tests {
         let authority = place.open();
         assert_eq!(look_up(&authority, "d"), made.ino);
         authority.state().tree.check_invariants();
+    }
+
+    #[test]
+    fn an_append_whose_size_alone_was_on_disk_is_completed() {
+        for (left, is_told) in [("one \0\0\0", false), ("one t\0\0", true), ("one \0", false)] {
+            let place = Place::new("zeros");
+            let authority = place.open();
+            let (name, caller) = (name("f"), Caller { uid: 0, gid: 0, umask: 0 });
+            let make = FileRequest::Mknod { parent: Ino::ROOT, name, mode: 0o644, rdev: 0, caller };
+            let Ok(FileReply::Entry(Attr { ino, .. }, _)) = ask(&authority, &make) else {
+                panic!("no file")
+            };
+            let (append, from_cache, unprivileged) = (true, false, false);
+            let request = &FileRequest::Write { ino, offset: 0, append, from_cache, unprivileged };
+            let append = |authority: &Authority, number, payload| {
+                let once = Once { number, answered: number };
+                let done = Done { request, payload, made: Ino(0), at: now(), later: 0 };
+                match is_told {
+                    true => authority.redo(NODE, once, &done).expect("an answer"),
+                    false => {
+                        authority.answer_once(NODE, once, request, payload).expect("an answer")
+                    }
+                };
+            };
+            append(&authority, 0, b"one ");
+            append(&authority, 1, b"two");
+            drop(authority);
+            let (_, object) = crate::objects::list(&place.0.join("upper")).unwrap().remove(0);
+            fs::write(&object, left).unwrap();
+            append(&place.go_on(Earlier::Crashed(vec![NODE])), 1, b"two");
+            assert_eq!(fs::read_to_string(object).unwrap(), "one two", "{left:?}");
+        }
     }
 
     #[test]

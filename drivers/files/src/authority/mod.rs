@@ -17,6 +17,7 @@ mod data;
 mod delegating;
 mod directory;
 mod door;
+mod durable;
 mod following;
 mod lasting;
 mod names;
@@ -43,8 +44,8 @@ pub use view::{View, path_of};
 use crate::{
     body::{Body, Stores, overlay},
     held::changes,
-    host::now,
-    journal::Journal,
+    host::{io_error, now},
+    journal::{Journal, Writing},
     lock,
     lookout::{Lookout, Suspect},
     lower::{Lower, LowerConfig},
@@ -62,6 +63,7 @@ use dunix_wire::files::{
     PAYLOAD_BYTES_MAX, Recall, Reclaim, Time,
 };
 use dunix_wire::quotas::Amount;
+use durable::Durable;
 use serde::{Deserialize, Serialize};
 use std::{
     collections::HashMap,
@@ -88,12 +90,23 @@ pub struct VolumeConfig {
     pub lower: PathBuf,
     /// A directory on disk, for this volume alone.
     pub upper: PathBuf,
-    /// Whether the volume outlives this process, and comes back from `upper`. Else what `upper` holds from before is lost.
-    pub lasts: bool,
+    /// What of it is on that disk.
+    pub durability: Durability,
     /// What became of the authority's last life.
     pub earlier: Earlier,
     /// What of the lower is shown.
     pub shown: LowerConfig,
+}
+
+/// When a change of a volume is safe from a loss of power.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Durability {
+    /// The volume ends with this process; what its directory holds from before is lost.
+    Never,
+    /// When it is synced, as on any file system. What was answered outlives this process.
+    OnSync,
+    /// When it is answered, or any answer shows it. For the tree only.
+    OnAnswer,
 }
 
 /// What became of an earlier life of a volume's authority.
@@ -120,6 +133,7 @@ pub struct Authority {
     objects: Objects,
     /// Of a volume that lasts.
     journal: Option<Journal>,
+    durable: Option<Durable>,
     state: Mutex<State>,
     /// Locked before `state` where both are.
     bodies: Mutex<HashMap<Ino, Arc<Body>>>,
@@ -188,10 +202,12 @@ impl Authority {
     fn of_volume(volume: VolumeId, config: VolumeConfig) -> io::Result<Authority> {
         let lower = Lower::open_root(&config.lower, config.shown)?;
         let upper = &config.upper;
+        let lasts = config.durability != Durability::Never;
+        let durable = (config.durability == Durability::OnAnswer).then(Durable::default);
         let (mut state, age) = match &config.earlier {
             Earlier::Rested(left) => lasting::resume(left)?,
             Earlier::Crashed(nodes) => (lasting::recover(upper, &lower, nodes)?, Duration::ZERO),
-            Earlier::Over if config.lasts => {
+            Earlier::Over if lasts => {
                 (State::of(lasting::restore(volume, upper, &lower)?), Duration::ZERO)
             }
             Earlier::Over => (State::of(Tree::of_volume(volume)), Duration::ZERO),
@@ -199,7 +215,12 @@ impl Authority {
         let has_object = |ino| matches!(state.tree.content(ino), Ok((Content::Object, _)));
         let objects = Objects::open_store(upper, has_object)?;
         let torn = Torn::find(&mut state.answered, &objects);
-        let journal = config.lasts.then(|| Journal::begin(upper, || state.all_records()));
+        if durable.is_some() {
+            // What earlier lives have written, and the store's own folders.
+            objects.sync().map_err(io_error)?;
+        }
+        let writing = if durable.is_some() { Writing::AtSync } else { Writing::AtOnce };
+        let journal = lasts.then(|| Journal::begin(upper, writing, || state.all_records()));
         let lookout = Lookout::new();
         // What has come back is not watched.
         lookout.suspect(Suspect::Everything);
@@ -212,6 +233,7 @@ impl Authority {
             torn,
             objects,
             journal: journal.transpose()?,
+            durable,
             state: Mutex::new(state),
             bodies: Mutex::default(),
             started: Instant::now(),
@@ -331,16 +353,18 @@ impl Serve for Authority {
         let mut state = self.state();
         state.answered.settle(from, once);
         // A write has no record of its own, and must not come once more after its file was cut.
-        if state.answered.has_any(from, once.number, done.later) {
-            return Ok(Outcome::of(FileReply::Done));
-        }
+        let was_made = state.answered.has_any(from, once.number, done.later);
         drop(state);
         let (told, number) = (
             Some((done.made, done.at)),
             (self.is_tree() && changes(done.request)).then_some(once.number),
         );
-        Ask { authority: self, from, effort: Effort::Any, told, number }
-            .answer(done.request, done.payload)
+        let ask = Ask { authority: self, from, effort: Effort::Any, told, number };
+        if was_made {
+            let recalls = ask.complete_append(once.number, done.later, done.payload);
+            return Ok(Outcome::of(FileReply::Done).recalling(recalls));
+        }
+        ask.answer(done.request, done.payload)
     }
 
     fn weigh(&self, ino: Ino) -> Option<Weight> {
@@ -515,11 +539,10 @@ fn access_of(open: OpenMode) -> Access {
 
 impl Ask<'_> {
     fn answer(self, request: &FileRequest, payload: &[u8]) -> Result<Outcome, Again> {
-        let was_made = |number| self.authority.state().answered.has(self.from, number);
-        let verdict = if self.number.is_some_and(was_made) {
-            self.unnumbered().made_before(request, payload)
-        } else {
-            self.find_room(request, payload)
+        let was_made = |number: &u64| self.authority.state().answered.has(self.from, *number);
+        let verdict = match self.number.filter(was_made) {
+            Some(number) => self.unnumbered().made_before(number, request, payload),
+            None => self.find_room(request, payload),
         };
         match verdict {
             Ok(outcome) => Ok(outcome),

@@ -2,7 +2,7 @@
 //!
 //! Refuses: what needs each node to have one mount for life. No node gets a directory to itself, and changes are not known by their numbers.
 
-use super::{Authority, Earlier, VolumeConfig};
+use super::{Authority, Durability, Earlier, VolumeConfig};
 use crate::{host::io_error, lower::LowerConfig};
 use dunix_ids::VolumeId;
 use std::{
@@ -18,7 +18,7 @@ pub struct View {
     pub lower: OwnedFd,
     /// A directory for the changes of this volume alone.
     pub upper: OwnedFd,
-    /// As [`VolumeConfig::lasts`].
+    /// Whether the volume outlives this process, and comes back from `upper`. Else what that holds from before is lost.
     pub lasts: bool,
     /// What of the lower is shown.
     pub shown: LowerConfig,
@@ -27,9 +27,13 @@ pub struct View {
 impl View {
     pub(super) fn open(self, volume: VolumeId) -> io::Result<Authority> {
         let View { lower, upper, lasts, shown } = self;
-        let earlier = Earlier::Over;
-        let config =
-            VolumeConfig { lower: path_of(&lower), upper: path_of(&upper), lasts, earlier, shown };
+        let config = VolumeConfig {
+            lower: path_of(&lower),
+            upper: path_of(&upper),
+            durability: if lasts { Durability::OnSync } else { Durability::Never },
+            earlier: Earlier::Over,
+            shown,
+        };
         let mut authority = Authority::of_volume(volume, config)?;
         // A directory that is closed to this daemon is refused now, not at each use.
         authority.lower.stat(b"").map_err(io_error)?;

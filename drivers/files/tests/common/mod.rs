@@ -1,7 +1,9 @@
 //! Nodes of one process, each with a real mount, in a mount namespace that dies with the test.
 #![allow(dead_code, reason = "each test binary uses its part")]
 
-use dunix_files::{Backing, Earlier, Files, LowerConfig, VolumeConfig, loopback::Loopback};
+use dunix_files::{
+    Backing, Durability, Earlier, Files, LowerConfig, VolumeConfig, loopback::Loopback,
+};
 use dunix_ids::{NodeId, VolumeId};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::{
@@ -106,7 +108,10 @@ impl Fabric {
                     let volume = (node == authority).then(|| VolumeConfig {
                         lower: lower.clone(),
                         upper: upper.clone(),
-                        lasts: shared == Shared::LastingView,
+                        durability: match shared {
+                            Shared::LastingView => Durability::OnSync,
+                            _ => Durability::Never,
+                        },
                         earlier: Earlier::Over,
                         shown: shown.clone(),
                     });

@@ -40,7 +40,9 @@ impl Members {
                     return self.end_after(left, &link, lane);
                 }
             }
-            if rests || (is_founder && error.may_be_crash()) {
+            let may_return =
+                error.may_be_crash() || (link.peer.is_durable && error.may_be_outage());
+            if rests || (is_founder && may_return) {
                 self.look_for_founder(&link);
             }
         }
@@ -70,11 +72,12 @@ impl Members {
         });
     }
 
-    /// A member's next life is there: a link with a `former` one that was reset need not count any longer.
-    pub(super) fn end_reset_links(&mut self, former: impl Fn(NodeId) -> bool) {
+    /// A member's next life is there: a link with a `former` one need not count any longer if it was reset, or is with a founder that may have
+    /// lost power.
+    pub(super) fn end_former_links(&mut self, former: impl Fn(NodeId) -> bool) {
         for link in self.core.all_links() {
             let node = link.peer.node;
-            if link.is_reset() && former(node) {
+            if (link.is_reset() || link.peer.is_durable) && former(node) {
                 if node == self.core.founder.node() {
                     self.look_for_founder(&link);
                 }
@@ -85,6 +88,7 @@ impl Members {
 
     /// The founder is waited for from before anybody hears of its end.
     fn look_for_founder(&mut self, link: &Link) {
+        tracing::info!(founder = %link.peer.node, "its next life is waited for");
         self.core.founder.lose();
         let (core, greeter) = (self.core.clone(), self.greeter.clone());
         self.tasks.spawn(Founder::look_for(core, greeter, Greeter::place_of(&link.peer)));

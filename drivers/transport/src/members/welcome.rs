@@ -74,7 +74,7 @@ impl Members {
         if ahead.unsigned_abs() > CLOCKS_APART_MAX_S {
             return Err(JoinRefusal::ClocksApart(ahead));
         }
-        self.end_reset_links(|node| node.member() == member);
+        self.end_former_links(|node| node.member() == member);
         let up: Vec<_> = self.machine.up().chain([founder]).collect();
         let admitted = self.core.admissions().admit(member, up);
         self.core.news.send_replace(());

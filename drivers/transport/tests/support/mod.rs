@@ -286,6 +286,7 @@ pub(crate) fn config(ca: &keys::Ca, node: u32) -> MeshConfig {
         founder: NodeId(1),
         admits: false,
         rested: None,
+        is_durable: false,
         name: format!("name{node}"),
         network: Network::Link { interface: "fab0".to_owned(), sockets: None },
         trusted: Vec::new(),

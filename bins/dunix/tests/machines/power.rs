@@ -1,0 +1,120 @@
+//! The first machine falls silent. If its tree is durable the others wait for it: they go on if it had lost power, and end if it was only cut off.
+
+use crate::first_node::{begin_log, begin_work, check_log, end_log, end_work};
+use crate::rig::{Keys, Link, Machine, add_file_system};
+use crate::{UP, first_line, start_with, up};
+use dunix_scenarios::amount;
+use std::process::Stdio;
+
+/// How many rounds the programs of [`begin_work`] have done.
+const ROUNDS: [&str; 5] = ["run", "--", "sh", "-c", "cat /srv/done 2>/dev/null | wc -l"];
+
+fn first_up(link: &Link, keys: &Keys) -> Machine {
+    let mut one = start_with(link, keys, (1, &["--durable"]), "");
+    one.wait_until_says(UP);
+    one
+}
+
+fn wait_until_missed(by: &Machine) {
+    by.wait_until_prints(&["nodes", "--json"], |json| {
+        let nodes: Vec<serde_json::Value> = serde_json::from_str(json).expect("JSON");
+        nodes.iter().any(|node| node["name"] == "n1" && node["state"] == "down")
+    });
+}
+
+/// The first time it stays away until it is missed; later it is back before.
+#[test]
+fn others_work_on_though_the_first_machine_loses_power() {
+    let link = Link::new(3);
+    if !add_file_system(&link.spaces[0]) {
+        return dunix_skip::skip("needs mke2fs, and ext4 on a loop device");
+    }
+    let keys = Keys::new("power", 3);
+    let mut one = first_up(&link, &keys);
+    let [two, three] = [2, 3].map(|node| up(&link, &keys, node));
+    let log = begin_log(&two, "");
+    let programs = [begin_work(&two, "--local", "one"), begin_work(&three, "--local", "two")];
+    for outage in 0..amount(3, 40) {
+        let before = two.dunix(&ROUNDS);
+        two.wait_until_prints(&ROUNDS, |now| now != before);
+        one.mains(&link, 0).cut(Some(one), outage % 2 == 1);
+        if outage % 8 == 0 {
+            [&two, &three].into_iter().for_each(wait_until_missed);
+        }
+        one = first_up(&link, &keys);
+        check_log([&one, &two, &three]);
+    }
+    two.dunix(&["run", "--", "touch", "/srv/enough"]);
+    programs.into_iter().for_each(end_work);
+    end_log(&one, log);
+    one.dunix(&["volume", "fsck", "--data"]);
+    [two, three, one].into_iter().for_each(Machine::end);
+}
+
+/// With the first node's own programs, too, and unlike what its machine has written beside the fabric.
+#[test]
+fn what_was_answered_outlasts_a_loss_of_power() {
+    let link = Link::new(1);
+    if !add_file_system(&link.spaces[0]) {
+        return dunix_skip::skip("needs mke2fs, and ext4 on a loop device");
+    }
+    let keys = Keys::new("answered", 1);
+    let one = first_up(&link, &keys);
+    let show = ["run", "--", "sh", "-c", "cd /srv; stat -c '%n %a %s %y' d/*; cat d/*"];
+    let script = "cd /srv; mkdir d; seq 9 > d/a; echo 10 >> d/a; cp d/a d/b; truncate -s 4 d/b
+        touch -d 2001-02-03 d/b; chmod 600 d/b; mv d/b d/c";
+    one.dunix(&["run", "--", "sh", "-ec", script]);
+    let written = one.dunix(&show);
+    std::fs::write(one.path("var/lib/beside"), "unsynced").expect("written");
+    one.mains(&link, 0).cut(Some(one), false);
+    let one = first_up(&link, &keys);
+    assert_eq!(one.dunix(&show), written);
+    assert_eq!(std::fs::read(one.path("var/lib/beside")).unwrap_or_default(), b"");
+    one.end();
+}
+
+/// It need not be durable for that.
+#[test]
+fn the_plug_may_be_pulled_when_the_first_node_has_ended() {
+    let link = Link::new(2);
+    if !add_file_system(&link.spaces[0]) {
+        return dunix_skip::skip("needs mke2fs, and ext4 on a loop device");
+    }
+    let keys = Keys::new("plug", 2);
+    let [one, two] = [1, 2].map(|node| up(&link, &keys, node));
+    one.dunix(&["run", "--local", "--", "sh", "-c", "echo written > /srv/note"]);
+    let mains = one.mains(&link, 0);
+    one.end();
+    mains.cut(None, false);
+    let one = up(&link, &keys, 1);
+    assert_eq!(two.dunix(&["run", "--local", "--", "cat", "/srv/note"]), "written\n");
+    [two, one].into_iter().for_each(Machine::end);
+}
+
+#[test]
+fn who_was_cut_off_from_a_durable_first_machine_stands_still_and_ends() {
+    let mounts = std::fs::read_to_string("/proc/self/mounts").expect("mounts");
+    if !mounts.contains(" cgroup2 rw") {
+        return dunix_skip::skip("needs control groups of version 2");
+    }
+    let link = Link::new(2);
+    let keys = Keys::new("silent", 2);
+    let one = first_up(&link, &keys);
+    let mut two = up(&link, &keys, 2);
+    let mark = "4711.13";
+    let script = "trap '' HUP; echo begun; while :; do :; done";
+    let mut run = one.command(&["run", "--node", "n2", "--", "sh", "-c", script, mark]);
+    let mut run = run.stdout(Stdio::piped()).spawn().expect("nsenter runs");
+    assert_eq!(first_line(&mut run), "begun\n");
+    let program = two.process(mark).expect("it runs there");
+
+    link.cut(0);
+    assert_eq!(run.wait().expect("wait").code(), Some(128 + 9));
+    wait_until_missed(&two);
+    assert!(!crate::lease::computes(program), "it was told to be dead");
+    link.mend(0);
+    two.wait_until_says("was cut off from fabric silent");
+    two.wait_until_says(UP);
+    assert_eq!(two.process(mark), None);
+    [two, one].into_iter().for_each(Machine::end);
+}
