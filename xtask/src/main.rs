@@ -37,7 +37,7 @@ usage: cargo xtask CHORE
   layers            check dependencies between layers and where unsafe code is
   ci                format, layers, lints, test
   test [--full]     build and run every test; --full: long ones too, and `compat --local`
-  test --vm         fabrics of two virtual machines, also with different processors and kernels (QEMU, software emulation)
+  test --vm         fabrics of two virtual machines, also with different processors and kernels, and restarts (QEMU, software emulation)
   fuzz [TARGET...] [--seconds N] [--keep]
                     arbitrary bytes for all that reads what peers, clients and guests say (`fuzz --help`)
   sim --nodes N --seed S [--steps K] ...

@@ -47,7 +47,7 @@ impl Image {
         if !boot.exists() {
             make_boot(folder, linux, &boot)?;
         }
-        let disk = folder.join("disk");
+        let disk = folder.join("disk.ext4");
         if !disk.exists() {
             make_disk(folder, &disk)?;
         }
@@ -101,7 +101,7 @@ fn make_disk(folder: &Path, disk: &Path) -> Result<()> {
     fs::remove_dir_all(root.join("var/cache/apt"))?;
     let fresh = folder.join("disk.new");
     let mut mke2fs = Command::new("mke2fs");
-    mke2fs.args(["-q", "-F", "-t", "ext4", "-O", "^has_journal", "-d"]).arg(&root).arg(&fresh);
+    mke2fs.args(["-q", "-F", "-t", "ext4", "-d"]).arg(&root).arg(&fresh);
     interrupt::run(mke2fs.arg(format!("{DISK_MIB}M")))?;
     fs::remove_dir_all(root)?;
     fs::rename(fresh, disk).context("keep the disk")

@@ -29,15 +29,19 @@ pub(crate) struct Machine {
 }
 
 impl Machine {
-    /// Turns a machine on. The first one listens at the cable's socket, which the second needs. `processor`: as QEMU names it.
+    /// Turns a machine on. The first one listens at the cable's socket, which the second needs. Its disk is as it has left it. `processor`: as QEMU names it.
     pub(crate) fn start(
         image: &Image,
         initramfs: &Path,
         cable: &Path,
-        (number, processor): (u32, &str),
+        (number, processor): (usize, &str),
         folder: &Path,
     ) -> Result<Machine> {
         let console = folder.join(format!("console{number}"));
+        let disk = folder.join(format!("disk{number}"));
+        if !disk.exists() {
+            interrupt::run(Command::new("cp").arg("--sparse=always").arg(&image.disk).arg(&disk))?;
+        }
         let server = if number == 1 { "on" } else { "off" };
         let complaints = folder.join(format!("qemu{number}"));
         let plug = format!("addr.type=unix,addr.path={}", cable.display());
@@ -48,11 +52,8 @@ impl Machine {
             .arg(&image.kernel)
             .arg("-initrd")
             .arg(initramfs)
-            .args(["-append", &format!("console=ttyS0 quiet panic=-1 dunix.node={number}")])
-            .args([
-                "-drive",
-                &format!("file={},format=raw,if=virtio,snapshot=on", image.disk.display()),
-            ])
+            .args(["-append", &format!("console=ttyS0 quiet panic=-1 dunix.machine={number}")])
+            .args(["-drive", &format!("file={},format=raw,if=virtio,cache=unsafe", disk.display())])
             .args(["-netdev", &format!("stream,id=cable,server={server},{plug}")])
             .args([
                 "-device",

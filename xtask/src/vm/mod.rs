@@ -1,10 +1,10 @@
-//! `cargo xtask test --vm`: three fabrics, one after the other, each of two machines with kernels of their own.
+//! `cargo xtask test --vm`: four fabrics, one after the other, each of two machines with kernels of their own.
 //!
 //! ```text
 //! image    kernel (Debian's cloud kernel), initramfs, disk with Debian: kept in target/vm
 //! machine  one QEMU process, its console
 //! ```
-//! Both machines boot from the same disk, whose changes are thrown away; a virtual cable joins them.
+//! Each machine boots from a copy of one disk, which is thrown away; a virtual cable joins them.
 //! What they do is in `xtask/vm/`: `init` (drivers, disk), `start` (`dunix node`), `checks*`
 //! (on the first machine). The verdict is what the first machine's console says.
 
@@ -32,6 +32,8 @@ struct Trial {
     /// As QEMU names them.
     processors: [&'static str; 2],
     kernels: [&'static str; 2],
+    /// The second machine is switched on again with each of these. If there are any it has n1, which is durable.
+    later_kernels: &'static [&'static str],
     /// Of `dunix init`.
     options: &'static [&'static str],
     checks: &'static [u8],
@@ -39,10 +41,11 @@ struct Trial {
     checks_min: usize,
 }
 
-const TRIALS: [Trial; 3] = [
+const TRIALS: [Trial; 4] = [
     Trial {
         processors: ["max", "max"],
         kernels: [LINUX_6_1; 2],
+        later_kernels: &[],
         options: &[],
         checks: include_bytes!("../../vm/checks"),
         checks_min: 12,
@@ -50,6 +53,7 @@ const TRIALS: [Trial; 3] = [
     Trial {
         processors: ["max", "Haswell-noTSX"],
         kernels: [LINUX_6_1; 2],
+        later_kernels: &[],
         options: &["--baseline=x86-64-v3,aes"],
         checks: include_bytes!("../../vm/checks-unlike"),
         checks_min: 10,
@@ -57,9 +61,18 @@ const TRIALS: [Trial; 3] = [
     Trial {
         processors: ["max", "max"],
         kernels: [LINUX_6_1, LINUX_6_12],
+        later_kernels: &[],
         options: &[],
         checks: include_bytes!("../../vm/checks-kernels"),
-        checks_min: 8,
+        checks_min: 9,
+    },
+    Trial {
+        processors: ["max", "max"],
+        kernels: [LINUX_6_1; 2],
+        later_kernels: &[LINUX_6_12; 2],
+        options: &[],
+        checks: include_bytes!("../../vm/checks-restarts"),
+        checks_min: 12,
     },
 ];
 
@@ -82,25 +95,30 @@ fn try_out(trial: &Trial, binaries: &Path) -> Result<()> {
     init.args(["init", "vm", "--nodes", "2", "--dir"]).arg(folder.join("keys")).args(trial.options);
     interrupt::output(&mut init)?;
     source::unpack_small(&folder.join("source"))?;
-    let prepare = |linux| Image::prepare(&workspace::root().join("target/vm"), linux);
-    let images = trial.kernels.into_iter().map(prepare).collect::<Result<Vec<_>>>()?;
-    let start = |((number, processor), image)| {
+    let start = |number: usize, linux| {
+        let image = Image::prepare(&workspace::root().join("target/vm"), linux)?;
         let initramfs = folder.join(format!("initramfs{number}"));
-        fs::write(&initramfs, payload(trial, image, binaries, folder)?)?;
+        fs::write(&initramfs, payload(trial, number, &image, binaries, folder)?)?;
+        let processor = trial.processors[number - 1];
         eprintln!(
             "starting machine {number} (software emulation of the processor {processor}) ..."
         );
-        Machine::start(image, &initramfs, &folder.join("cable"), (number, processor), folder)
+        Machine::start(&image, &initramfs, &folder.join("cable"), (number, processor), folder)
     };
     // The first one holds the cable's socket.
-    let machines = (1..).zip(trial.processors).zip(&images).map(start);
-    let mut machines = machines.collect::<Result<Vec<_>>>()?;
-    let report = follow(&mut machines)?;
+    let machines = [start(1, trial.kernels[0])?, start(2, trial.kernels[1])?];
+    let report = follow(machines, trial.later_kernels.iter().map(|linux| start(2, linux)))?;
     judge(&report, trial.checks_min)
 }
 
-/// The initramfs: what boots, and below /payload what the machines are to run.
-fn payload(trial: &Trial, image: &Image, binaries: &Path, folder: &Path) -> Result<Vec<u8>> {
+/// The initramfs of a machine: what boots, and below /payload what it is to run.
+fn payload(
+    trial: &Trial,
+    number: usize,
+    image: &Image,
+    binaries: &Path,
+    folder: &Path,
+) -> Result<Vec<u8>> {
     let mut archive = Initramfs::default();
     archive.add_program("init", include_bytes!("../../vm/init"));
     archive.add_program("bin/busybox", &fs::read(&image.busybox)?);
@@ -115,6 +133,12 @@ fn payload(trial: &Trial, image: &Image, binaries: &Path, folder: &Path) -> Resu
     archive.add_folder("payload");
     archive.add_program("payload/start", include_bytes!("../../vm/start"));
     archive.add_program("payload/checks", trial.checks);
+    let role = match (trial.later_kernels, number) {
+        ([], _) => format!("/payload/n{number}.json"),
+        (_, 1) => "/payload/n2.json".to_owned(),
+        _ => "/payload/n1.json --durable".to_owned(),
+    };
+    archive.add_file("payload/role", role.as_bytes());
     archive.add_file("payload/common", include_bytes!("../../vm/common"));
     archive.add_file("payload/asks.c", include_bytes!("../../../guest/programs/asks.c"));
     archive.add_file(
@@ -129,8 +153,11 @@ fn payload(trial: &Trial, image: &Image, binaries: &Path, folder: &Path) -> Resu
     Ok(archive.finish())
 }
 
-/// Shows what the first machine reports, until it is done.
-fn follow(machines: &mut [Machine]) -> Result<Vec<String>> {
+/// Shows what the first machine reports, until it is done. `later`: the second one, each time that it is switched on again.
+fn follow(
+    mut machines: [Machine; 2],
+    mut later: impl Iterator<Item = Result<Machine>>,
+) -> Result<Vec<String>> {
     let deadline = Instant::now() + DONE_WITHIN;
     let mut report = Vec::new();
     loop {
@@ -142,6 +169,11 @@ fn follow(machines: &mut [Machine]) -> Result<Vec<String>> {
         report = lines;
         if report.last().is_some_and(|line| line == "done") {
             return Ok(report);
+        }
+        if machines[1].has_ended()?
+            && let Some(again) = later.next()
+        {
+            machines[1] = again?;
         }
         let ended = machines.iter_mut().map(Machine::has_ended).collect::<Result<Vec<_>>>()?;
         if let Some(at) = ended.iter().position(|ended| *ended) {
