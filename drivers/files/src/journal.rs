@@ -96,6 +96,8 @@ struct State {
     condemned: Vec<Ino>,
     /// Files that have taken the names of others.
     successors: Vec<Ino>,
+    /// A sync has taken those so far.
+    is_syncing: bool,
 }
 
 impl Journal {
@@ -216,9 +218,14 @@ impl Journal {
         self.lock().condemned.push(ino);
     }
 
-    /// Notes that a file is about to take the name of another: its data are to be on disk before that is, or both could be lost.
-    pub(crate) fn note_successor(&self, ino: Ino) {
-        self.lock().successors.push(ino);
+    /// Notes that a file is about to take the name of another: its data are to be on disk before that is, or both could be lost. False: the caller has to
+    /// see to it, for a sync is under way, which may take his record along.
+    #[must_use]
+    pub(crate) fn try_note_successor(&self, ino: Ino) -> bool {
+        let mut state = self.lock();
+        let is_in_time = !state.is_syncing || self.writing == Writing::AtSync;
+        state.successors.extend(is_in_time.then_some(ino));
+        is_in_time
     }
 
     /// Whether the next sync lets data go.
@@ -226,7 +233,7 @@ impl Journal {
         !self.lock().condemned.is_empty()
     }
 
-    /// Waits until all that was appended is on disk, after `sync_data` has had the [successors](Journal::note_successor). Returns the files whose data can go.
+    /// Waits until all that was appended is on disk, after `sync_data` has had the [successors](Journal::try_note_successor). Returns the files whose data can go.
     ///
     /// # Errors
     /// It is not, and may never be.
@@ -239,12 +246,13 @@ impl Journal {
         let (end, condemned) = (state.end(), state.condemned.len());
         let is_synced = state.synced == end;
         let successors = if is_synced { Vec::new() } else { std::mem::take(&mut state.successors) };
+        state.is_syncing = !is_synced;
         drop(state);
         sync_data(&successors);
-        if !is_synced {
-            self.sync_up_to(end)?;
-        }
-        Ok(self.lock().condemned.drain(..condemned).collect())
+        let synced = if is_synced { Ok(()) } else { self.sync_up_to(end) };
+        let mut state = self.lock();
+        state.is_syncing = false;
+        synced.map(|()| state.condemned.drain(..condemned).collect())
     }
 
     fn sync_up_to(&self, end: u64) -> Result<(), Errno> {
@@ -395,6 +403,7 @@ impl State {
             failure,
             condemned: Vec::new(),
             successors: Vec::new(),
+            is_syncing: false,
         };
         // On a full disk that of the journal before, so that somebody can make more.
         if state.reserve(length + 2 * REMOVAL_BYTES) {
@@ -436,10 +445,19 @@ mod tests {
     fn a_new_journal_comes_after_the_data_of_successors() {
         let directory = tempfile::tempdir().unwrap();
         let journal = Journal::begin(directory.path(), Writing::AtOnce, std::iter::empty).unwrap();
-        journal.note_successor(Ino(7));
+        assert!(journal.try_note_successor(Ino(7)));
         let mut synced: Vec<Ino> = Vec::new();
         journal.begin_anew(std::iter::empty(), |files| synced = files.to_vec()).unwrap();
         assert_eq!(synced, [Ino(7)]);
+    }
+
+    #[test]
+    fn a_successor_is_too_late_for_a_sync_that_is_under_way() {
+        let directory = tempfile::tempdir().unwrap();
+        let journal = Journal::begin(directory.path(), Writing::AtOnce, std::iter::empty).unwrap();
+        journal.append(&[Record::Gone(Ino(7))]);
+        journal.sync(|_| assert!(!journal.try_note_successor(Ino(8)))).unwrap();
+        assert!(journal.try_note_successor(Ino(8)));
     }
 
     #[test]

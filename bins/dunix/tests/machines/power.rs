@@ -1,11 +1,15 @@
-//! The first machine falls silent. If its tree is durable the others wait for it: they go on if it had lost power, and end if it was only cut off.
+//! Machines lose power: what was synced is there afterwards.
+//!
+//! The first one falls silent then. If its tree is durable the others wait for it: they go on if it had lost power, and end if it was only cut off.
 
 use crate::first_node::{begin_log, begin_work, check_log, end_log, end_work};
 use crate::rig::{Keys, Link, Machine, add_file_system};
 use crate::{UP, first_line, start_with, up};
 use dunix_scenarios::amount;
-use std::process::Stdio;
+use rustix::process::Signal;
+use std::{io::Read, process::Stdio};
 
+const NEEDS: &str = "needs mke2fs, and ext4 on a loop device";
 /// How many rounds the programs of [`begin_work`] have done.
 const ROUNDS: [&str; 5] = ["run", "--", "sh", "-c", "cat /srv/done 2>/dev/null | wc -l"];
 
@@ -22,12 +26,61 @@ fn wait_until_missed(by: &Machine) {
     });
 }
 
+/// From both nodes: in the tree, which the first machine keeps, and in a directory and a view of the second one.
+#[test]
+fn what_was_synced_outlasts_a_loss_of_power() {
+    let link = Link::new(2);
+    if !link.spaces.iter().all(|space| add_file_system(space)) {
+        return dunix_skip::skip(NEEDS);
+    }
+    let keys = Keys::new("synced", 2);
+    let mut machines = [1, 2].map(|node| up(&link, &keys, node));
+    for (name, options) in [("plain", &[][..]), ("view", &["--cow"])] {
+        let (path, mount) = (format!("/var/lib/{name}"), format!("--mount=/srv/{name}"));
+        std::fs::create_dir(machines[1].path(&path)).expect("made");
+        machines[1]
+            .dunix(&[&["volume", "create", name, "--path", &path, &mount], options].concat());
+    }
+    let python = ["/usr/bin/python3", "-Bc", include_str!("synced.py")];
+    for outage in 0..amount(2, 30) {
+        let mut programs = Vec::new();
+        for (machine, node) in machines.iter().zip(["n1", "n2"]) {
+            for place in ["/srv", "/srv/plain", "/srv/view"] {
+                let folder = format!("{place}/{node}.{outage}");
+                let mut run = machine.command(&["run", "--node", node, "--"]);
+                run.args(python).arg(&folder).stdout(Stdio::piped()).stderr(Stdio::null());
+                programs.push((folder, run.spawn().expect("nsenter runs")));
+            }
+        }
+        for (folder, program) in &mut programs {
+            let mut first = [0; 2];
+            let read = program.stdout.as_mut().expect("piped").read_exact(&mut first);
+            assert!(read.is_ok(), "{folder}");
+        }
+        let mains = [0, 1].map(|at| machines[at].mains(&link, at));
+        machines.iter().for_each(|machine| machine.signal_daemon(Signal::STOP));
+        for (mains, machine) in mains.into_iter().zip(machines) {
+            mains.cut(Some(machine), outage % 2 == 1);
+        }
+        machines = [1, 2].map(|node| up(&link, &keys, node));
+        for (folder, program) in programs {
+            let said =
+                String::from_utf8_lossy_owned(program.wait_with_output().expect("wait").stdout);
+            let last = said.lines().last().unwrap_or("1");
+            println!("{folder}: {last}");
+            machines[1].dunix(&[&["run", "--"][..], &python, &[&folder, last]].concat());
+        }
+        machines.iter().for_each(|machine| drop(machine.dunix(&["volume", "fsck", "--data"])));
+    }
+    machines.into_iter().rev().for_each(Machine::end);
+}
+
 /// The first time it stays away until it is missed; later it is back before.
 #[test]
 fn others_work_on_though_the_first_machine_loses_power() {
     let link = Link::new(3);
     if !add_file_system(&link.spaces[0]) {
-        return dunix_skip::skip("needs mke2fs, and ext4 on a loop device");
+        return dunix_skip::skip(NEEDS);
     }
     let keys = Keys::new("power", 3);
     let mut one = first_up(&link, &keys);
@@ -56,7 +109,7 @@ fn others_work_on_though_the_first_machine_loses_power() {
 fn what_was_answered_outlasts_a_loss_of_power() {
     let link = Link::new(1);
     if !add_file_system(&link.spaces[0]) {
-        return dunix_skip::skip("needs mke2fs, and ext4 on a loop device");
+        return dunix_skip::skip(NEEDS);
     }
     let keys = Keys::new("answered", 1);
     let one = first_up(&link, &keys);
@@ -78,7 +131,7 @@ fn what_was_answered_outlasts_a_loss_of_power() {
 fn the_plug_may_be_pulled_when_the_first_node_has_ended() {
     let link = Link::new(2);
     if !add_file_system(&link.spaces[0]) {
-        return dunix_skip::skip("needs mke2fs, and ext4 on a loop device");
+        return dunix_skip::skip(NEEDS);
     }
     let keys = Keys::new("plug", 2);
     let [one, two] = [1, 2].map(|node| up(&link, &keys, node));

@@ -96,6 +96,7 @@ impl Ask<'_> {
         to: (Ino, &[u8]),
         mode: RenameMode,
     ) -> Verdict {
+        self.order_data(from, to)?;
         let (removed, recalls) = self.undelegated(&[from, to], |state| {
             let moved = state.tree.lookup(from.0, from.1)?;
             owners::check(&state.tree, request)?;
@@ -124,13 +125,28 @@ impl Ask<'_> {
                 }
             }
             if let Some(removed) = removed {
-                self.authority.journal.iter().for_each(|journal| journal.note_successor(moved));
                 recalls.extend(self.unnamed(state, removed));
             }
             Ok((removed, recalls))
         })?;
         self.bury(removed);
         Ok(Outcome::of(FileReply::Done).recalling(recalls))
+    }
+
+    /// Has the data of a file get to the disk before the word that it has replaced another one.
+    fn order_data(self, from: (Ino, &[u8]), to: (Ino, &[u8])) -> Result<(), Fail> {
+        let Some(journal) = &self.authority.journal else { return Ok(()) };
+        let successor = self.unnumbered().with_state(|State { tree, .. }| {
+            match tree.lookup(from.0, from.1).and_then(|ino| tree.lookup(to.0, to.1).map(|_| ino)) {
+                Err(Need::Refused(_)) => Ok(None),
+                found => found.map(Some),
+            }
+        })?;
+        if let Some(late) = successor.filter(|ino| !journal.try_note_successor(*ino)) {
+            self.may_take_long()?;
+            self.authority.objects.flush(&[late]);
+        }
+        Ok(())
     }
 
     /// Makes an inode, if the name is free.
