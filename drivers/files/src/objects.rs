@@ -128,8 +128,9 @@ impl Objects {
         sizes(&self.root)
     }
 
-    /// Has the data and times of some files on disk, as far as the host can: errors are [kept](Objects::take_loss) for who syncs them himself.
-    pub(crate) fn flush(&self, files: &[Ino]) {
+    /// Has the data and times of some files on disk, as far as the host can: errors are [kept](Objects::take_loss) for who syncs them himself. Returns
+    /// one of them, if there was any.
+    pub(crate) fn flush(&self, files: &[Ino]) -> Option<Errno> {
         /// More are sooner done with all else.
         const SINGLY_MAX: usize = 32;
         let all = LazyCell::new(|| {
@@ -137,8 +138,9 @@ impl Objects {
             synced.inspect_err(|errno| self.losses().of_any = Some(*errno))
         });
         if files.len() > SINGLY_MAX && all.is_ok() {
-            return;
+            return None;
         }
+        let mut failure = LazyCell::get(&all).and_then(|synced| synced.err());
         for &ino in files {
             let synced = match self.open(ino) {
                 Ok(Some(object)) => object.sync_all().map_err(|error| io_errno(&error)),
@@ -150,9 +152,10 @@ impl Objects {
                 tracing::error!(?ino, ?errno, "the data of a file are not on disk");
                 let mut losses = self.losses();
                 losses.of_files.insert(ino, errno);
-                losses.of_any = Some(errno);
+                (losses.of_any, failure) = (Some(errno), Some(errno));
             }
         }
+        failure
     }
 
     /// Fails once after data of a file could not be flushed.

@@ -6,7 +6,7 @@ use crate::first_node::{begin_log, begin_work, check_log, end_log, end_work};
 use crate::rig::{Keys, Link, Machine, add_file_system};
 use crate::{UP, first_line, start_with, up};
 use dunix_scenarios::amount;
-use rustix::process::Signal;
+use rustix::{fs::FallocateFlags, process::Signal};
 use std::{io::Read, process::Stdio};
 
 const NEEDS: &str = "needs mke2fs, and ext4 on a loop device";
@@ -124,6 +124,28 @@ fn what_was_answered_outlasts_a_loss_of_power() {
     assert_eq!(one.dunix(&show), written);
     assert_eq!(std::fs::read(one.path("var/lib/beside")).unwrap_or_default(), b"");
     one.end();
+}
+
+#[test]
+fn a_durable_tree_may_be_full_when_it_loses_power() {
+    let link = Link::new(2);
+    if !add_file_system(&link.spaces[0]) {
+        return dunix_skip::skip(NEEDS);
+    }
+    let keys = Keys::new("full", 2);
+    let (one, two) = (first_up(&link, &keys), up(&link, &keys, 2));
+    let run = |script| two.dunix(&["run", "--local", "-e", "LC_ALL=C", "--", "sh", "-c", script]);
+    let ballast = std::fs::File::create(one.path("var/lib/ballast")).expect("made");
+    rustix::fs::fallocate(ballast, FallocateFlags::empty(), 0, 440 << 20).expect("room");
+    run("echo kept > /dev/shm/note");
+    let said = run("cd /srv; cat /dev/zero 2>&1 > large; stat -c %s large");
+    assert!(said.contains("No space left on device"), "{said}");
+    one.mains(&link, 0).cut(Some(one), false);
+    let one = first_up(&link, &keys);
+    let size = said.lines().last().expect("its size");
+    let script = "cd /srv; stat -c %s large; rm large && cp /dev/shm/note . && cat note";
+    assert_eq!(run(script), format!("{size}\nkept\n"));
+    [two, one].into_iter().for_each(Machine::end);
 }
 
 /// It need not be durable for that.

@@ -10,6 +10,7 @@
 use super::Authority;
 use crate::{Files, journal::Journal, lock};
 use dunix_ids::Ino;
+use dunix_wire::files::Errno;
 use std::{
     collections::BTreeMap,
     sync::{
@@ -51,7 +52,7 @@ impl Durable {
     }
 
     /// Has `flush` put all changed objects on disk. One caller at a time.
-    pub(super) fn sync(&self, flush: impl FnOnce(&[Ino])) {
+    fn sync(&self, flush: impl FnOnce(&[Ino])) {
         let before = lock(&self.unsynced).clone();
         flush(&before.keys().copied().collect::<Vec<Ino>>());
         let is_synced = |ino: &Ino, now: &Changes| {
@@ -77,15 +78,33 @@ impl Authority {
 
     /// Waits until it is not [ahead of its disk](Authority::is_ahead_of_disk) by anything that was done so far.
     ///
-    /// If the journal fails the process ends: nothing can be answered any more, and the next life is asked again.
+    /// If the disk fails the process [ends](give_up).
     pub(super) fn make_durable(&self) {
         if self.durable.is_some()
             && let Err(errno) = self.sync()
         {
-            tracing::error!(?errno, "the journal of a durable tree is not on disk");
-            std::process::abort();
+            give_up(errno);
         }
     }
+
+    /// Has the objects on disk that are to be there before the journal.
+    pub(super) fn sync_data(&self, successors: &[Ino]) {
+        let Some(durable) = &self.durable else {
+            self.objects.flush(successors);
+            return;
+        };
+        durable.sync(|changed| match self.objects.flush(changed) {
+            // The next life would have no more room, and nobody could make any.
+            None | Some(Errno::ENOSPC | Errno::EDQUOT) => {}
+            Some(errno) => give_up(errno),
+        });
+    }
+}
+
+/// The kernel has forgotten what it could not write, so nothing can be answered any more. The next life is asked again.
+fn give_up(errno: Errno) -> ! {
+    tracing::error!(?errno, "the disk of a durable tree has failed");
+    std::process::abort();
 }
 
 impl Files {

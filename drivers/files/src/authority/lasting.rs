@@ -147,14 +147,6 @@ impl Authority {
         Ok(())
     }
 
-    /// Has the objects on disk that are to be there before the journal.
-    fn sync_data(&self, successors: &[Ino]) {
-        match &self.durable {
-            Some(durable) => durable.sync(|changed| self.objects.flush(changed)),
-            None => self.objects.flush(successors),
-        }
-    }
-
     /// Syncs now and then, and keeps the journal short, as long as anybody else has the volume.
     pub(crate) fn tend(self: &Arc<Authority>, runtime: &Handle) {
         if self.journal.is_none() {
