@@ -22,8 +22,9 @@ const GAP_MAX: Duration = Duration::from_millis(1);
 const DEFERRED_WEIGHT: u32 = 2;
 /// After so many requests outside of streaks nobody is to be followed.
 const SCATTERED_MAX: u32 = 32;
-/// How long a look at processors counts, which takes some 15 us; and how long one that has found too few.
+/// How long a look at processors counts, which takes 15 to 30 us; one that has found all as it was; and one that has found too few.
 const LOOK_EVERY: Duration = Duration::from_micros(500);
+const SETTLED_FOR: Duration = Duration::from_millis(3);
 const CROWDED_FOR: Duration = Duration::from_millis(5);
 /// For so long nobody is followed when two have asked by turns: the other one's requests would wait while he runs.
 const SHARED_FOR: Duration = Duration::from_millis(20);
@@ -108,6 +109,11 @@ impl Streaks {
         if self.scattered < SCATTERED_MAX { Advice::AsBefore } else { Advice::Leave }
     }
 
+    /// The escort was at the asker's processor already.
+    pub(crate) fn note_settled(&mut self, now: Instant) {
+        self.next_look = Some(now + SETTLED_FOR);
+    }
+
     /// There are too few processors.
     pub(crate) fn note_crowd(&mut self, now: Instant) {
         self.next_look = Some(now + CROWDED_FOR);
@@ -128,12 +134,13 @@ impl Escort {
         Some(Escort(gettid()))
     }
 
-    /// Binds it to the processor that a thread has had last, if that lives.
-    pub(crate) fn follow(self, thread: u32) {
-        if let Some(processor) = processor_of(thread) {
-            // It stays where it is if it may not use that one.
-            let _ = processors::bind(Some(self.0), processor);
-        }
+    /// Binds it to the processor that a thread has had last, if that lives. Returns whether the caller was running there.
+    pub(crate) fn follow(self, thread: u32) -> bool {
+        let Some(processor) = processor_of(thread) else { return false };
+        let was_there = processor == sched_getcpu();
+        // It stays where it is if it may not use that one.
+        let _ = processors::bind(Some(self.0), processor);
+        was_there
     }
 
     /// Lets it run anywhere, and first where the caller does: it may be starving, with a lock in its hands.

@@ -165,9 +165,11 @@ impl Readers {
             state.duty = Duty::On;
         }
         drop(state);
-        escort.follow(thread);
+        let was_there = escort.follow(thread);
         if begins {
             self.duty.notify_one();
+        } else if was_there {
+            self.lock().streaks.note_settled(Instant::now());
         }
     }
 
