@@ -149,6 +149,11 @@ impl ProcTable {
         self.blocks.leased.contains(&block_of(pid))
     }
 
+    /// Whether it is known who allocated the number, and his death has been acted upon.
+    pub(crate) fn is_leaser_buried(&self, pid: Pid) -> bool {
+        self.blocks.lessees.get(&block_of(pid)).is_some_and(|node| self.peers.is_buried(*node))
+    }
+
     /// Sends to whoever keeps what is known of this number, when that is known.
     pub(crate) fn send_owner(&mut self, number: Pid, message: ProcMessage) {
         self.keep_request(number, &message);

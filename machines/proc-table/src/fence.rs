@@ -40,7 +40,10 @@ impl ProcTable {
     /// The founder is about to end, and comes back.
     pub fn founder_rests(&mut self, now: Duration) {
         if let Needed::Founder(former) = self.needed {
+            self.begin(now);
             self.needed = Needed::Away { former, until: now + limits::FOUNDER_AWAY_MAX };
+            self.believe_hearsay();
+            self.finish();
         }
     }
 

@@ -153,6 +153,16 @@ impl ProcTable {
         self.answer_early();
     }
 
+    /// The founder will not confirm the deaths of nodes that this one never knew, and others wait for its word of them.
+    pub(crate) fn believe_hearsay(&mut self) {
+        let words = self.peers.settled_early.keys();
+        let believed = words
+            .filter(|(dead, from)| !self.peers.is_known(*dead) && !self.is_hearsay(*from, *dead));
+        for dead in believed.map(|(dead, _)| *dead).collect::<BTreeSet<NodeId>>() {
+            self.mark_dead(dead);
+        }
+    }
+
     pub(crate) fn expire_settling(&mut self) {
         self.bury_settled();
         self.answer_early();

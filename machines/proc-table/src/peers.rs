@@ -101,7 +101,7 @@ impl Peers {
 
     pub(crate) fn next_deadline(&self) -> Option<Duration> {
         let rebuilt = (!self.asked_early.is_empty()).then(|| self.rebuilt_at());
-        self.settling.values().map(|death| death.until).chain(rebuilt).min()
+        self.settling.values().map(|death| death.until).min().or(rebuilt)
     }
 
     /// Until when what a dead leaser knew may still be told anew.

@@ -22,7 +22,7 @@ impl ProcTable {
 
     /// Takes up what was asked while others had yet to tell what a dead leaser knew.
     pub(crate) fn answer_early(&mut self) {
-        if !self.is_rebuilding() {
+        if !self.is_rebuilding() && self.peers.settling.is_empty() {
             for message in core::mem::take(&mut self.peers.asked_early) {
                 self.send(self.config.node, message);
             }
@@ -41,7 +41,9 @@ impl ProcTable {
         number: Pid,
         message: ProcMessage,
     ) -> Option<ProcMessage> {
-        let is_early = self.is_rebuilding() || !self.peers.asked_early.is_empty();
+        // A coordinator that has succeeded another does not know whose each block was: its leaser's death may be one that is not settled.
+        let is_in_doubt = !self.peers.settling.is_empty() && !self.is_leaser_buried(number);
+        let is_early = self.is_rebuilding() || is_in_doubt || !self.peers.asked_early.is_empty();
         let is_early = is_early && !self.leases(number);
         if is_early && self.peers.asked_early.len() < limits::PARKED_MAX {
             self.peers.asked_early.push(message);
