@@ -35,6 +35,7 @@ pub(crate) struct Counts {
     pub(crate) fenced: u64,
     /// Nodes that came back.
     pub(crate) returned: u64,
+    pub(crate) outages: u64,
     /// Dropped for want of a link.
     pub(crate) unsendable: u64,
     pub(crate) kinds: BTreeMap<String, Traffic>,

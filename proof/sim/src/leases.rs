@@ -5,7 +5,7 @@
 use crate::{
     Flaw,
     network::Payload,
-    world::{Event, World},
+    world::{Event, Node, World},
 };
 use dunix_ids::{NodeId, Pid};
 use dunix_membership::{Lease, Renewal, Standing};
@@ -25,10 +25,19 @@ impl World {
             self.post(node, founder, Payload::Ping(now));
         }
         self.after(Lease::INTERVAL, node, Event::Renew);
+        let Some(here) = self.nodes.get_mut(&node) else { return };
+        for (pid, there) in std::mem::take(&mut here.untold) {
+            self.check_lease(node, pid, there);
+        }
     }
 
     /// `teller` takes a process for lost with its node.
-    pub(crate) fn check_lease(&self, teller: NodeId, pid: Pid, node: NodeId) {
+    pub(crate) fn check_lease(&mut self, teller: NodeId, pid: Pid, node: NodeId) {
+        let is_frozen = |here: &&mut Node| self.plan.durable && here.lease.until() <= self.now;
+        if let Some(here) = self.nodes.get_mut(&teller).filter(is_frozen) {
+            // It may be the one that is cut off, and waits. Its programs hear of it if they go on.
+            return here.untold.push((pid, node));
+        }
         let goes_on = |node| self.nodes.get(&node).filter(|it| !it.table.is_fenced());
         if !self.plan.returns || goes_on(teller).is_none() {
             return;

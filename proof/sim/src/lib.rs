@@ -52,6 +52,8 @@ pub struct Plan {
     pub cuts: u32,
     /// Nodes that died come back as new ones. Then the founder says so before it dies, and whoever loses it otherwise is fenced.
     pub returns: bool,
+    /// With that: the founder may lose power instead, and whoever finds it silent waits for it.
+    pub durable: bool,
     /// Programs do rarer things, too: they are subreapers, make siblings, ask for the signal of a parent's end, ignore SIGCHLD, watch others, signal
     /// everybody, and move while they are stopped.
     pub rare: bool,
@@ -74,6 +76,7 @@ impl Plan {
             crashes: 0,
             cuts: 0,
             returns: false,
+            durable: false,
             rare: false,
             latency_us_max: 5000,
             pause_us_max: 10_000,

@@ -6,7 +6,7 @@ use std::io::{ErrorKind, Write};
 use std::process::ExitCode;
 
 const USAGE: &str = "\
-usage: cargo xtask sim --nodes N --seed S [--steps K] [--active A] [--crashes C] [--cuts P] [--returns] [--rare] [--latency US] [--pause US]
+usage: cargo xtask sim --nodes N --seed S [--steps K] [--active A] [--crashes C] [--cuts P] [--returns] [--durable] [--rare] [--latency US] [--pause US]
        cargo xtask sim --idle --nodes N --seed S
 
   --nodes N      so many nodes (default 20)
@@ -16,6 +16,7 @@ usage: cargo xtask sim --nodes N --seed S [--steps K] [--active A] [--crashes C]
   --crashes C    nodes that die (default 0)
   --cuts P       times that the network falls apart or a connection is lost (default 0)
   --returns      nodes that died or were cut off come back as new ones; node 1 says so before
+  --durable      the same, but node 1 may lose power, and is waited for when it falls silent
   --rare         programs do rarer things, too: subreapers, siblings, pidfds, kill -1, moves of the stopped
   --latency US   how long a message takes at most, microseconds (default 5000)
   --pause US     the time between two steps at most, microseconds (default 10000)
@@ -48,8 +49,8 @@ fn tell(result: impl Display) -> ExitCode {
 }
 
 fn read(arguments: &[String]) -> Option<(u64, Plan, bool)> {
-    const FLAGS: [&str; 3] = ["--idle", "--returns", "--rare"];
-    let [is_idle, returns, rare] =
+    const FLAGS: [&str; 4] = ["--idle", "--returns", "--durable", "--rare"];
+    let [is_idle, returns, durable, rare] =
         FLAGS.map(|flag| arguments.iter().any(|argument| argument == flag));
     let is_flag = |argument: &&String| FLAGS.contains(&argument.as_str());
     let rest: Vec<&String> = arguments.iter().filter(|argument| !is_flag(argument)).collect();
@@ -69,7 +70,8 @@ fn read(arguments: &[String]) -> Option<(u64, Plan, bool)> {
         steps: value("--steps", calm.steps)?,
         crashes: small("--crashes", 0)?,
         cuts: small("--cuts", 0)?,
-        returns,
+        returns: returns || durable,
+        durable,
         rare,
         latency_us_max: value("--latency", calm.latency_us_max)?.max(1),
         pause_us_max: value("--pause", calm.pause_us_max)?.max(1),

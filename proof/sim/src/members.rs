@@ -83,6 +83,7 @@ impl World {
     }
 
     pub(crate) fn link_up(&mut self, node: NodeId, peer: NodeId, link: usize) {
+        self.end_former_link(node, peer);
         self.members(node, Input::LinkUp { node: peer, link: link as u64 });
     }
 
@@ -114,6 +115,9 @@ impl World {
             if peer == self.founder {
                 here.lease.handle_loss(peer);
             }
+        }
+        if self.plan.durable && node == self.founder {
+            self.admissions.give_up(peer);
         }
         self.truths.link_ended(node, peer);
         self.break_pipes(node, peer);
@@ -162,6 +166,7 @@ impl World {
                 self.after(Duration::ZERO, node, Event::Pulse { peer, link });
             }
             Pulse::Dead | Pulse::Deaf => {
+                self.note_silence(node, peer);
                 self.link_down(node, peer, link);
                 if self.flaw == Some(Flaw::AlarmComesLate) {
                     self.members(node, Input::Doubt);

@@ -261,7 +261,10 @@ impl World {
         let Some(node) = self.nodes.remove(&dead) else { return };
         self.truths.cut_off.insert(dead);
         self.truths.dead.insert(dead);
-        if lost_power && !node.table.is_fenced() {
+        self.counts.outages += u64::from(self.plan.durable && lost_power && dead == self.founder);
+        // Who waits for the founder may have been cut off, and gone on by his own word.
+        let is_bound = !(node.awaits_founder && self.truths.has_cuts);
+        if lost_power && !node.table.is_fenced() && is_bound {
             self.last_leases.insert(dead, node.lease);
         }
         for (peer, end) in node.ends {

@@ -27,6 +27,8 @@ pub struct Report {
     pub fenced: u64,
     /// Nodes that came back.
     pub returned: u64,
+    /// Times that a durable founder lost power.
+    pub outages: u64,
     /// The founder came back to nobody who grants PIDs: no program ran from then on.
     pub is_deserted: bool,
     pub answers: u64,
@@ -68,6 +70,7 @@ impl Report {
             deaths: 0,
             fenced: counts.fenced,
             returned: counts.returned,
+            outages: counts.outages,
             is_deserted: false,
             answers: 0,
             piped: Piped::default(),

@@ -67,6 +67,7 @@ pub fn run_with(seed: u64, plan: Plan, flaw: Option<Flaw>) -> Report {
 fn repeat(seed: u64, plan: &Plan) -> String {
     let Plan { nodes, active, steps, crashes, cuts, latency_us_max, pause_us_max, .. } = plan;
     let returns = if plan.returns { " --returns" } else { "" };
+    let returns = if plan.durable { " --durable" } else { returns };
     let rare = if plan.rare { " --rare" } else { "" };
     format!(
         "cargo xtask sim --nodes {nodes} --active {active} --seed {seed} --steps {steps} \
@@ -91,6 +92,9 @@ impl Faults {
             let nodes = world.live_nodes();
             let lost_power = world.rng.below(2) == 0;
             match world.rng.pick(&nodes) {
+                Some(_) if lost_power && world.plan.durable && world.rng.below(2) == 0 => {
+                    self.lose_power(world, world.founder);
+                }
                 Some(node) if world.plan.returns && node == world.founder => {
                     // It waits until all others know who lives.
                     world.rest();
@@ -115,7 +119,7 @@ impl Faults {
         }
         let before: Vec<NodeId> = world.nodes.range(..node).rev().map(|(node, _)| *node).collect();
         for other in before {
-            let is_needed = world.plan.returns && other == world.founder;
+            let is_needed = world.plan.returns && !world.plan.durable && other == world.founder;
             if self.crashes > 0 && world.nodes.len() > 2 && !is_needed {
                 self.crashes -= 1;
                 world.crash(other, true);

@@ -114,6 +114,8 @@ pub(crate) struct Node {
     pub(crate) lease: Lease,
     /// The founder has said that it comes back.
     pub(crate) awaits_founder: bool,
+    /// Processes that it has taken for lost while it had no lease, and their nodes.
+    pub(crate) untold: Vec<(Pid, NodeId)>,
     pub(crate) table: ProcTable,
     pub(crate) moves: Migration,
     pub(crate) pipes: PipeEnds,
@@ -317,6 +319,7 @@ impl World {
             members,
             lease: Lease::new(self.now),
             awaits_founder: false,
+            untold: Vec::new(),
             table,
             moves: Migration::new(node),
             pipes: PipeEnds::default(),
