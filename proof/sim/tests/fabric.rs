@@ -172,9 +172,9 @@ fn nobody_is_told_to_be_lost_while_his_node_has_a_lease() {
 
 #[test]
 fn a_durable_founder_may_lose_power_or_be_cut_off() {
-    for (nodes, count) in [(3, 8), (5, 8), (20, 4)] {
+    for nodes in [3, 5, 20] {
         for cuts in [0, 3] {
-            let reports = reports(count, Plan { crashes: 4, cuts, durable: true, ..parted(nodes) });
+            let reports = reports(8, Plan { crashes: 4, cuts, durable: true, ..parted(nodes) });
             assert!(reports.iter().any(|report| report.outages > 0), "that of {nodes} lost none");
         }
     }

@@ -250,6 +250,31 @@ fn a_machine_can_be_switched_off_once_its_node_is_empty() {
     }
 }
 
+/// The second node has more processors than the third, and is asked first.
+#[test]
+fn a_drain_finds_the_node_that_has_the_memory() {
+    let link = Link::new(3);
+    let keys = Keys::new("roomy", 3);
+    let options: [&[&str]; 3] = [&[], &["--memory", "128M"], &["--cpus", "0.25"]];
+    let mut machines =
+        [1, 2, 3].map(|node| start_with(&link, &keys, (node, options[node as usize - 1]), ""));
+    machines.iter_mut().for_each(|machine| machine.wait_until_says(UP));
+    let [one, ..] = &machines;
+    let script = "import time; kept = b'x' * (160 << 20); print(flush=True); time.sleep(600)";
+    let mut run = one.command(&["run", "--node", "n1", "--", "/usr/bin/python3", "-c", script]);
+    let mut run = run.stdout(Stdio::piped()).spawn().expect("nsenter runs");
+    first_line(&mut run);
+    // It fails, for the pipes of that command stay.
+    one.command(&["drain", "n1"]).output().expect("nsenter runs");
+    let listed = one.dunix(&["ps", "--json"]);
+    assert_eq!(nodes_of(&listed, script), [3]);
+    let counted = one.dunix(&["metrics"]);
+    assert!(counted.contains("little-memory"), "{counted}");
+    one.dunix(&["kill", &pids_of(&listed, script)[0].to_string()]);
+    run.wait().expect("wait");
+    machines.into_iter().rev().for_each(Machine::end);
+}
+
 /// Cut off, a node is dead for the others, and its programs are; when the cable is mended it comes back by itself.
 #[test]
 fn a_node_that_was_cut_off_comes_back() {
