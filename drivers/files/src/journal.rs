@@ -245,7 +245,7 @@ impl Journal {
         }
         let (end, condemned) = (state.end(), state.condemned.len());
         let is_synced = state.synced == end;
-        let successors = if is_synced { Vec::new() } else { std::mem::take(&mut state.successors) };
+        let successors = std::mem::take(&mut state.successors);
         state.is_syncing = !is_synced;
         drop(state);
         sync_data(&successors);

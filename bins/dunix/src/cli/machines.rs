@@ -53,8 +53,8 @@ fn members() -> RangedI64ValueParser<u32> {
 /// Runs until interrupted; the node's processes end with it. The first node, n1, serves the tree (a copy-on-write view of
 /// its machine's root) and lets the others in, at any time. A node that ended or was cut off comes back with
 /// the same file, without the programs that ran on it. When n1 is ended, or its daemon crashes, the programs of the others wait
-/// for it, for half an hour at most; if its machine loses power, they end, unless it is --durable. See dunix-drain(1). What was written in the
-/// fabric is kept on n1's machine, in /var/lib/dunix/NAME.files; remove that folder to begin anew.
+/// for it, for half an hour at most; if its machine is cut off they end, and so they do if it loses power, unless it is --durable.
+/// See dunix-drain(1). What was written in the fabric is kept on n1's machine, in /var/lib/dunix/NAME.files; remove that folder to begin anew.
 ///
 /// The nodes are either all on one link, where they find each other (--interface), or each reaches all others' machines
 /// at a TCP port, in both directions; then a node asks one that it knows for the others (--peer).
@@ -121,8 +121,8 @@ pub struct NodePlaceArgs {
     /// n1 only: have each change of a file on disk before it counts, so that programs of other nodes outlast a loss of this machine's power
     ///
     /// They stand still until n1 is back, for half an hour at most; so do those of nodes that are cut off from it, which end when they reach it
-    /// again. Changes wait for the disk, as on NFS with `sync`: for one that syncs quickly, or for long jobs that write little. Volumes are not
-    /// meant. Other nodes ignore it, so that all can have the same options.
+    /// again. Changes wait for the disk, as on NFS with `sync`: for one that syncs quickly, or for long jobs that write little. It does not
+    /// hold for volumes. Other nodes ignore it, so that all can have the same options.
     #[arg(long)]
     pub durable: bool,
     /// Let programs of this node reach other machines, as those of this machine do (needs slirp4netns)
