@@ -35,8 +35,11 @@ impl Store for Directory {
         file.sync_all()?;
         fs::rename(&fresh, path)?;
         File::open(&self.0)?.sync_all()?;
-        // Room for the next change, should the disk be full then.
-        let _ = fs::write(fresh, bytes);
+        // Room for the next change, should the disk be full then, and have lost power.
+        let _ = File::create(fresh).and_then(|mut spare| {
+            spare.write_all(bytes)?;
+            spare.sync_all()
+        });
         Ok(())
     }
 }
