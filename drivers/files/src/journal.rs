@@ -26,7 +26,7 @@ use std::{
 /// How long a change that nobody has synced may be lost with the machine.
 pub(crate) const SYNC_EVERY: Duration = Duration::from_secs(5);
 /// The last byte is the version of entries and records.
-const HEADING: &[u8; 16] = b"dunix journal \0\x03";
+const HEADING: &[u8; 16] = b"dunix journal \0\x04";
 /// Earlier ones are read alike.
 const VERSIONS: RangeInclusive<u8> = 1..=HEADING[HEADING.len() - 1];
 /// By which entries are found behind damage. Each journal has its own, by chance: records hold bytes of users, which must not pass for entries.
@@ -413,8 +413,10 @@ impl State {
     }
 }
 
+/// Whether it only says what the lower had.
 fn is_listing(record: &Record) -> bool {
-    matches!(record, Record::Listed { .. } | Record::Followed { .. } | Record::Ordered { .. })
+    use Record::{Followed, Listed, Ordered, Stamped};
+    matches!(record, Listed { .. } | Followed { .. } | Ordered { .. } | Stamped { .. })
 }
 
 fn path(directory: &Path) -> PathBuf {

@@ -10,11 +10,14 @@
 
 use crate::host::{errno, kind_of, time};
 use dunix_ids::Ino;
-use dunix_volume::{LowerEntry, LowerStat, tree::LowerFile};
+use dunix_volume::{
+    LowerEntry, LowerStat,
+    tree::{LowerFile, Stamp},
+};
 use dunix_wire::files::{Attr, Errno, Kind};
 use rustix::{
     fd::{AsFd, OwnedFd},
-    fs::{AtFlags, Dir, FileType, Mode, OFlags, ResolveFlags, Stat},
+    fs::{AtFlags, Dir, FileType, Mode, OFlags, ResolveFlags, Stat, StatxFlags, StatxTimestamp},
 };
 use std::{fs::File, path::Path};
 
@@ -147,6 +150,11 @@ impl Lower {
         Ok(self.file(path)?.1)
     }
 
+    /// Returns the [`stamp`] of what a path leads to.
+    pub(crate) fn stamp(&self, path: &[u8]) -> Result<Stamp, Errno> {
+        stamp(self.open_at(path, OFlags::PATH)?)
+    }
+
     /// With the host's number.
     fn file(&self, path: &[u8]) -> Result<(u64, LowerStat), Errno> {
         // A user of the host may have put a link in the place of a directory: to what is hidden, or to this daemon's `/proc/self`.
@@ -206,6 +214,15 @@ impl Lower {
             None => dir.is_empty() && hidden.as_bytes() == name,
         })
     }
+}
+
+/// Returns what tells an open file from others.
+pub(crate) fn stamp(file: impl AsFd) -> Result<Stamp, Errno> {
+    let wanted = StatxFlags::INO | StatxFlags::BTIME | StatxFlags::SIZE | StatxFlags::MTIME;
+    let found = rustix::fs::statx(file, c"", AtFlags::EMPTY_PATH, wanted).map_err(errno)?;
+    let at = |at: StatxTimestamp| time(at.tv_sec, at.tv_nsec.into());
+    let birth = (found.stx_mask & StatxFlags::BTIME.bits() != 0).then(|| at(found.stx_btime));
+    Ok(Stamp { number: found.stx_ino, birth, size: found.stx_size, mtime: at(found.stx_mtime) })
 }
 
 fn joined(dir: &[u8], name: &[u8]) -> Vec<u8> {

@@ -320,6 +320,9 @@ fn name_fabric(root: &str, name: &str) -> Result<(), LabError> {
     let path = format!("{root}/hosts");
     let text = hosts_with(&known, name);
     fs::write(&path, text).map_err(LabError::state(&path))?;
+    // By that the node's next life knows it for the same.
+    let dated = || File::open(&path)?.set_modified(fs::metadata(&shown)?.modified()?);
+    dated().map_err(LabError::state(&path))?;
     fs::set_permissions(&path, Permissions::from_mode(0o644)).map_err(LabError::state(&path))?;
     let tree = step("copy /hosts", open_tree(CWD, &path, OpenTreeFlags::OPEN_TREE_CLONE))?;
     let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH;

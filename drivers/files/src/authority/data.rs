@@ -6,6 +6,7 @@ use super::{
 use crate::{
     body::Keep,
     host::{date, errno},
+    lower,
 };
 use dunix_ids::{Ino, NodeId};
 use dunix_linux::{fault, unzeroed};
@@ -44,12 +45,13 @@ impl Authority {
 impl<'a> Ask<'a> {
     pub(super) fn open(self, ino: Ino, open: OpenMode) -> Verdict {
         let attr = self.unnumbered().with_state(|state| state.tree.attr(ino))?;
-        let mut recalls = Vec::new();
+        let (mut recalls, mut stamp) = (Vec::new(), None);
         if open.read && !open.truncate && self.told.is_none() {
             // What cannot be read is refused now, not at the first read.
             let file = self.reader(ino)?;
             if let (Some(file), false) = (file, self.is_object(ino)?) {
                 recalls = self.check_size(&attr, &file)?;
+                stamp = self.authority.is_outlived().then(|| lower::stamp(&file)).transpose()?;
             }
         }
         let mut changed = None;
@@ -62,7 +64,11 @@ impl<'a> Ask<'a> {
                 state.tree.set_attr(ino, set, self.now())
             })?;
         }
-        let (handle, cached) = self.with_state(|state| Ok(self.add_handle(state, ino, open)?))?;
+        let (handle, cached) = self.with_state(|state| {
+            let opened = self.add_handle(state, ino, open)?;
+            stamp.into_iter().for_each(|stamp| state.tree.stamp(ino, stamp));
+            Ok(opened)
+        })?;
         let mut outcome = Outcome::of(FileReply::Opened { handle, cached }).recalling(recalls);
         // After the open is noted: who takes the last name later recalls it.
         if cached && self.authority.state().tree.attr(ino).is_ok_and(|attr| attr.nlink == 0) {

@@ -9,7 +9,7 @@ use crate::{
 };
 use dunix_ids::{Ino, NodeId, VolumeId};
 use dunix_volume::{
-    Answered, Holders, Need, Tree,
+    Answered, Content, Holders, Need, Tree,
     tree::{Record, Restoring},
 };
 use dunix_wire::files::{Errno, FileRequest, Time};
@@ -45,11 +45,34 @@ pub(super) fn recover(upper: &Path, lower: &Lower, nodes: &[NodeId]) -> io::Resu
         last = dir;
     }
     tree.forget_former();
+    check_stamps(&mut tree, lower);
     let holders = Holders::in_doubt(nodes.iter().copied());
     // Greater than all of earlier lives, also of one that began within this second, unless the date was set back.
     let Time { secs, nanos } = now();
     let next_handle = secs.unsigned_abs() * 1_000_000_000 + u64::from(nanos);
     Ok(State { holders, answered, next_handle, ..State::of(tree) })
+}
+
+/// Ends the files that were open, and in whose place the lower has others now: these get numbers of their own.
+fn check_stamps(tree: &mut Tree, lower: &Lower) {
+    for (ino, stamp) in tree.stamps() {
+        let Ok((Content::Lower, path)) = tree.content(ino) else { continue };
+        let same = lower.stamp(&path).ok().filter(|found| stamp.matches(found));
+        tree.restamp(ino, same);
+        if same.is_some() {
+            continue;
+        }
+        tracing::warn!(path = %path.escape_ascii(), "is another file now; who had it open has lost it");
+        // By each of its names.
+        while let Some((dir, name)) = tree.first_entry(ino)
+            && tree.followed(dir, &name) == Some(ino)
+            && let Some(folder) = tree.taken_from(dir)
+        {
+            tree.follow_name((dir, &name), lower.find(&folder, &name).ok().flatten(), now());
+        }
+    }
+    // The next journal begins with them.
+    tree.take_records();
 }
 
 /// Reads the journal, and makes up for what it has lost: data to which nothing leads are removed next.
@@ -106,6 +129,11 @@ pub(super) fn resume(left: &[u8]) -> io::Result<(State, Duration)> {
 }
 
 impl Authority {
+    /// Whether nodes may have its files open still in its next life.
+    pub(super) fn is_outlived(&self) -> bool {
+        self.is_tree() && self.journal.is_some()
+    }
+
     /// Has the journal what was just changed, and for whom.
     pub(super) fn record(&self, state: &mut State, answered: Option<Record>) {
         if let Some(journal) = &self.journal {
@@ -414,6 +442,64 @@ mod tests {
         authority.sync().unwrap();
         assert!(authority.objects.stat(ino).is_none(), "nobody has it any more");
         authority.state().tree.check_invariants();
+    }
+
+    /// Also after a second crash, and by each of its names.
+    #[test]
+    fn a_file_that_was_open_is_not_taken_for_another_of_its_name() {
+        let place = Place::new("stamps");
+        let path = |name: &str| place.0.join("lower").join(name);
+        let replace = |name: &str, text: &str, date| {
+            fs::write(path("new"), text).unwrap();
+            let date = std::time::UNIX_EPOCH + Duration::from_secs(date);
+            fs::File::open(path("new")).unwrap().set_modified(date).unwrap();
+            fs::rename(path("new"), path(name)).unwrap();
+        };
+        let files = ["grown", "copied", "replaced", "closed"];
+        files.iter().for_each(|name| replace(name, "old", 1));
+        fs::hard_link(path("replaced"), path("twin")).unwrap();
+        let look_up = |authority: &Authority, text| match ask(
+            authority,
+            &FileRequest::Lookup { parent: Ino::ROOT, name: name(text) },
+        ) {
+            Ok(FileReply::Entry(attr, _)) => attr.ino,
+            other => panic!("{text}: {other:?}"),
+        };
+        let (mut authority, open) = (place.open(), OpenMode::READ);
+        let opens = files.map(|text| {
+            let ino = look_up(&authority, text);
+            match ask(&authority, &FileRequest::Open { ino, open }) {
+                Ok(FileReply::Opened { handle, .. }) => Reclaim { handle, ino, open },
+                other => panic!("{text}: {other:?}"),
+            }
+        });
+        authority.release(NODE, opens[3].handle);
+        make(&authority, Ino::ROOT, "later");
+        drop(authority);
+        drop(place.go_on(Earlier::Crashed(vec![NODE])));
+
+        fs::write(path("grown"), "old, and more").unwrap();
+        replace("copied", "old", 1);
+        ["replaced", "closed"].iter().for_each(|name| replace(name, "new", 2));
+        fs::remove_file(path("twin")).unwrap();
+        fs::hard_link(path("replaced"), path("twin")).unwrap();
+        for _ in 0..2 {
+            authority = place.go_on(Earlier::Crashed(vec![NODE]));
+            authority.reclaim(NODE, &opens[..3]);
+            authority.end_recovery();
+            let read = |ino| {
+                let read = FileRequest::Read { ino, offset: 0, size: 99 };
+                let outcome = authority.answer(NODE, &read, &[], Effort::Any).expect("an answer");
+                outcome.answer.result.map(|_| String::from_utf8(outcome.payload).unwrap())
+            };
+            let wanted = [Ok("old, and more"), Ok("old"), Err(Errno::ESTALE), Ok("new")];
+            assert_eq!(opens.map(|it| read(it.ino)), wanted.map(|it| it.map(String::from)));
+            for text in ["replaced", "twin"] {
+                assert_eq!(read(look_up(&authority, text)).as_deref(), Ok("new"));
+            }
+            assert_eq!(authority.state().tree.stamps().len(), 2);
+            authority.state().tree.check_invariants();
+        }
     }
 
     /// Who has files open goes on with them though the authority has forgotten everything, and what it had done is not done twice.

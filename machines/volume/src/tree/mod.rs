@@ -20,6 +20,7 @@ mod following;
 mod handing;
 mod names;
 mod records;
+mod stamps;
 
 use crate::listings::fills_last_page;
 use alloc::{
@@ -35,6 +36,7 @@ use serde::{Deserialize, Serialize};
 pub use following::{Drift, LowerFile};
 pub use names::{New, Removed};
 pub use records::{Inode, Record, Restoring};
+pub use stamps::Stamp;
 
 /// The most inodes of a volume; a further one is ENOSPC.
 pub const INODES_MAX: usize = 1 << 24;
@@ -105,6 +107,7 @@ pub struct Tree {
     /// Where else than at its origin the lower has a file.
     twins: BTreeMap<u64, Vec<Origin>>,
     dead: VecDeque<Ino>,
+    stamps: BTreeMap<Ino, Stamp>,
     /// The numbers that names of lower directories had in an earlier life, by directory.
     #[serde(skip)]
     former: records::Numbers,
@@ -232,6 +235,7 @@ impl Tree {
             lower_ids: BTreeMap::new(),
             twins: BTreeMap::new(),
             dead: VecDeque::new(),
+            stamps: BTreeMap::new(),
             former: BTreeMap::new(),
             former_orders: BTreeMap::new(),
             unrecorded: None,
@@ -433,7 +437,10 @@ impl Tree {
     pub fn closed(&mut self, ino: Ino) -> bool {
         let Ok(node) = self.node_mut(ino) else { return false };
         node.opens = node.opens.saturating_sub(1);
-        node.is_dead() && self.bury(ino)
+        if node.opens == 0 {
+            self.restamp(ino, None);
+        }
+        self.bury(ino)
     }
 
     /// Panics if the tree contradicts itself.

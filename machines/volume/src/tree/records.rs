@@ -15,7 +15,8 @@ mod order;
 pub(super) use order::Order;
 
 use super::{
-    Content, Dir, Entry, LowerEntry, LowerPath, LowerStat, Meta, Need, Node, Origin, Tree, has_data,
+    Content, Dir, Entry, LowerEntry, LowerPath, LowerStat, Meta, Need, Node, Origin, Stamp, Tree,
+    has_data,
 };
 use crate::answered::Appended;
 use alloc::{
@@ -49,6 +50,8 @@ pub enum Record {
     Ordered { dir: Ino, order: Order },
     /// The file, as its last record has it, was made without a name and may get one (`O_TMPFILE`, open(2)).
     AwaitsName(Ino),
+    /// Which file of the lower is open by this number; `None`: none any more.
+    Stamped { ino: Ino, stamp: Option<Stamp> },
 }
 
 /// Names in one [`Record::Listed`].
@@ -81,6 +84,7 @@ pub(super) struct Unrecorded {
     listed: BTreeSet<u64>,
     /// Names that the lower has changed.
     followed: Vec<Record>,
+    stamped: Vec<Record>,
     /// Numbers were given away.
     gave_numbers: bool,
 }
@@ -142,6 +146,7 @@ impl Tree {
 
     /// Ends inodes that have no name, and that nobody has opened since the tree is back. Returns them: their data can go.
     pub fn bury_unused(&mut self) -> Vec<Ino> {
+        self.forget_unused_stamps();
         let nameless = self.nodes.iter().filter(|(_, node)| node.is_dead() && node.opens == 0);
         let nameless: Vec<Ino> = nameless.map(|(&ino, _)| Ino(ino)).collect();
         nameless.into_iter().filter(|ino| self.bury(*ino)).collect()
@@ -149,7 +154,7 @@ impl Tree {
 
     /// Returns what has changed since the last time. Of what comes from the lower, all that leads there is told once.
     pub fn take_records(&mut self) -> Vec<Record> {
-        let Some(Unrecorded { inodes, names, listed, followed, gave_numbers }) =
+        let Some(Unrecorded { inodes, names, listed, followed, stamped, gave_numbers }) =
             self.unrecorded.as_mut().map(core::mem::take)
         else {
             return Vec::new();
@@ -159,7 +164,7 @@ impl Tree {
             _ => None,
         };
         let mut records: Vec<Record> = followed.iter().filter_map(place).collect();
-        records.extend(followed);
+        records.extend(followed.into_iter().chain(stamped));
         records.extend(gave_numbers.then_some(Record::Numbered(Ino(self.next_ino))));
         records.extend(listed.into_iter().flat_map(|dir| self.listing(dir)));
         for ino in inodes {
@@ -180,7 +185,9 @@ impl Tree {
             node.records(ino).chain(names)
         });
         let numbered = core::iter::once(Record::Numbered(Ino(self.next_ino)));
-        numbered.chain(self.nodes.keys().flat_map(|dir| self.listing(*dir))).chain(known)
+        let stamped = |(&ino, &stamp)| Record::Stamped { ino, stamp: Some(stamp) };
+        let listed = self.nodes.keys().flat_map(|dir| self.listing(*dir));
+        numbered.chain(listed).chain(known).chain(self.stamps.iter().map(stamped))
     }
 
     /// Says which numbers the names have that a directory took over from the lower, and where all stand.
@@ -225,6 +232,12 @@ impl Tree {
         if let Some(unrecorded) = &mut self.unrecorded {
             unrecorded.followed.push(Record::Followed { dir, name: name.to_vec(), ino });
             unrecorded.gave_numbers = true;
+        }
+    }
+
+    pub(super) fn stamped(&mut self, ino: Ino, stamp: Option<Stamp>) {
+        if let Some(unrecorded) = &mut self.unrecorded {
+            unrecorded.stamped.push(Record::Stamped { ino, stamp });
         }
     }
 
@@ -326,6 +339,7 @@ pub struct Restoring {
     orders: BTreeMap<u64, Order>,
     /// Files that may get a first name.
     awaiting: BTreeSet<u64>,
+    stamps: BTreeMap<Ino, Stamp>,
     /// The greatest number of all records, and one of the tree's volume.
     highest: u64,
 }
@@ -346,6 +360,8 @@ impl Restoring {
                 self.inodes.insert(inode.ino.0, inode);
             }
             Record::AwaitsName(ino) => drop(self.awaiting.insert(ino.0)),
+            Record::Stamped { ino, stamp: Some(stamp) } => drop(self.stamps.insert(ino, stamp)),
+            Record::Stamped { ino, stamp: None } => drop(self.stamps.remove(&ino)),
             Record::Ordered { dir, order } => self.orders.entry(dir.0).or_default().add(order),
             Record::Name { dir, name, ino } if ino.is_none_or(|ino| self.is_number(ino)) => {
                 if Name(name.clone()).check().is_ok() {
@@ -483,6 +499,7 @@ impl Restoring {
         tree.next_ino = self.highest.max(tree.root.0) + 1;
         tree.former_orders = core::mem::take(&mut self.orders);
         tree.former = core::mem::take(&mut self.numbers);
+        tree.stamps = core::mem::take(&mut self.stamps);
         let root = self.inodes.remove(&tree.root.0);
         let Some(root) = root.filter(|root| root.kind == Kind::Directory) else { return tree };
         self.know_links(&mut tree);
