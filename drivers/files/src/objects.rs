@@ -9,7 +9,10 @@ use crate::{
     lock,
 };
 use dunix_ids::Ino;
-use dunix_wire::files::{Errno, Statfs, Time};
+use dunix_wire::{
+    files::{Errno, Statfs, Time},
+    mounts::Mark,
+};
 use rustix::{
     fd::{AsFd, OwnedFd},
     fs::{AtFlags, Mode, OFlags, SeekFrom, Stat, seek},
@@ -21,12 +24,15 @@ use std::{
     io::{self, Read},
     path::{Path, PathBuf},
     sync::{Mutex, MutexGuard},
+    thread,
 };
 
 const SHARDS: u64 = 256;
 
 pub(crate) struct Objects {
     root: OwnedFd,
+    /// Then syncfs(2) says yes and does nothing: the kernel tells no such server.
+    is_behind_fuse: bool,
     /// The files that may have one. The host is asked about no others: a name that it lacks is dear to look up, and stays in its cache.
     made: Mutex<BTreeSet<Ino>>,
     losses: Mutex<Losses>,
@@ -59,7 +65,8 @@ impl Objects {
         }
         let flags = OFlags::DIRECTORY | OFlags::CLOEXEC;
         let root = rustix::fs::open(&path, flags, Mode::empty())?;
-        Ok(Objects { root, made: Mutex::new(made), losses: Mutex::default() })
+        let is_behind_fuse = rustix::fs::fstatfs(&root)?.f_type.cast_unsigned() == Mark::FUSE;
+        Ok(Objects { root, is_behind_fuse, made: Mutex::new(made), losses: Mutex::default() })
     }
 
     /// Opens the object of a file, if it has one.
@@ -133,6 +140,9 @@ impl Objects {
     pub(crate) fn flush(&self, files: &[Ino]) -> Option<Errno> {
         /// More are sooner done with all else.
         const SINGLY_MAX: usize = 32;
+        if self.is_behind_fuse {
+            return self.flush_side_by_side(files);
+        }
         let all = LazyCell::new(|| {
             let synced = rustix::fs::syncfs(&self.root).map_err(errno);
             synced.inspect_err(|errno| self.losses().of_any = Some(*errno))
@@ -140,13 +150,23 @@ impl Objects {
         if files.len() > SINGLY_MAX && all.is_ok() {
             return None;
         }
-        let mut failure = LazyCell::get(&all).and_then(|synced| synced.err());
+        let failure = LazyCell::get(&all).and_then(|synced| synced.err());
+        // syncfs(2) needs no further descriptor.
+        self.flush_singly(files, |_| *all).or(failure)
+    }
+
+    /// `otherwise` is for one that cannot be opened.
+    fn flush_singly(
+        &self,
+        files: &[Ino],
+        otherwise: impl Fn(Errno) -> Result<(), Errno>,
+    ) -> Option<Errno> {
+        let mut failure = None;
         for &ino in files {
             let synced = match self.open(ino) {
                 Ok(Some(object)) => object.sync_all().map_err(|error| io_errno(&error)),
                 Ok(None) => Ok(()),
-                // syncfs(2) needs no further descriptor.
-                Err(_) => *all,
+                Err(errno) => otherwise(errno),
             };
             if let Err(errno) = synced {
                 tracing::error!(?ino, ?errno, "the data of a file are not on disk");
@@ -156,6 +176,26 @@ impl Objects {
             }
         }
         failure
+    }
+
+    /// Each takes a way over a network, mostly.
+    fn flush_side_by_side(&self, files: &[Ino]) -> Option<Errno> {
+        const THREADS_MAX: usize = 16;
+        let mut shares = files.chunks(files.len().div_ceil(THREADS_MAX).max(1));
+        let own = shares.next()?;
+        thread::scope(|scope| {
+            let begin = |share| {
+                let flush = move || self.flush_singly(share, Err);
+                thread::Builder::new().spawn_scoped(scope, flush).map_err(|_| flush())
+            };
+            let others: Vec<_> = shares.map(begin).collect();
+            let failure = self.flush_singly(own, Err);
+            let ended = others.into_iter().map(|other| match other {
+                Ok(thread) => thread.join().unwrap_or(Some(Errno::EIO)),
+                Err(done) => done,
+            });
+            ended.fold(failure, Option::or)
+        })
     }
 
     /// Fails once after data of a file could not be flushed.
