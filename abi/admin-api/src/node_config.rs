@@ -75,6 +75,9 @@ pub struct NodeConfig {
     /// The authority answers nothing before its disk has it, and the others outlast a loss of its power.
     #[serde(default)]
     pub durable: bool,
+    /// A folder that several machines have, in which the authority keeps its files: its next life may be on another of them.
+    #[serde(default)]
+    pub store: Option<String>,
     /// Place every exec round robin over the nodes.
     pub spread: bool,
     /// All that programs are shown of their processor, such as `x86-64-v3,aes`; `None`: what it has.

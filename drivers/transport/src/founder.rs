@@ -10,7 +10,8 @@
 //!
 //! **A founder whose process ends without a word** is waited for, too: its machine's kernel closes its connections, which nothing else does. What
 //! it had done and not answered is asked again then, so it has to know by itself. Its next life finds the others by what it
-//! [knew](Mesh::known). It may yet live, if something on the way has reset all connections (`members/ends.rs`), or may have forgotten the fabric: who waits asks wherever it was.
+//! [knew](Mesh::known). It may yet live, if something on the way has reset all connections (`members/ends.rs`), or may have forgotten the fabric: who waits asks wherever it was,
+//! and at the machines that it was told of.
 //!
 //! **A [durable](crate::MeshConfig::is_durable) founder that falls silent** is waited for alike, without a lease: it may only be cut off.
 
@@ -18,13 +19,13 @@ use crate::{
     Mesh, MeshError,
     connect::Greeter,
     link::Link,
-    meet,
+    lookout, meet,
     mesh::{Core, wait},
     outbox::Frame,
 };
 use bytes::Bytes;
 use dunix_ids::NodeId;
-use dunix_membership::Admissions;
+use dunix_membership::{Admissions, Endpoint};
 use dunix_wire::{
     Topic,
     frame::{FounderWord, Kind, Lane},
@@ -37,6 +38,7 @@ use std::{
 };
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, watch},
+    task::JoinSet,
     time::{Instant, timeout, timeout_at},
 };
 
@@ -155,7 +157,7 @@ impl Founder {
             tokio::time::sleep(LOOK_EVERY * u32::try_from(turns).unwrap_or(u32::MAX)).await;
             let place = *founder.place.lock().expect("no panic under this lock");
             let Some(place) = place else { return };
-            if meet::is_forgotten(&greeter, place).await {
+            if is_forgotten(&core, &greeter, place).await {
                 tracing::error!("the founder has begun anew, or had given this node up");
                 founder.state.send_modify(|state| state.is_over = true);
                 return;
@@ -180,6 +182,8 @@ impl Founder {
     /// Takes note of what it says on a lane.
     pub(crate) fn hear(&self, core: &Core, link: &Link, lane: Lane, word: FounderWord) {
         match word {
+            // Of a life that was held up on another machine while the next one began.
+            FounderWord::Rests | FounderWord::Serves if link.peer.node < self.node() => {}
             FounderWord::Rests => {
                 self.state.send_modify(|state| state.rests = true);
                 say(link, lane, FounderWord::Heard);
@@ -360,6 +364,23 @@ impl Mesh {
             say(&link, Lane::Control, FounderWord::Serves);
         }
     }
+}
+
+/// Asks at the founder's last place, and at the machines that this node was told of: one of them may have stood by.
+async fn is_forgotten(core: &Core, greeter: &Arc<Greeter>, last: NodePlace) -> bool {
+    let told = lookout::peers_of(&core.config).into_iter();
+    let told = told.map(|Endpoint { address, port }| NodePlace { address, port, ..last });
+    let mut asked = JoinSet::new();
+    for place in told.filter(|place| *place != last).chain([last]) {
+        let greeter = greeter.clone();
+        asked.spawn(async move { meet::is_forgotten(&greeter, place).await });
+    }
+    while let Some(answer) = asked.join_next().await {
+        if answer.unwrap_or(false) {
+            return true;
+        }
+    }
+    false
 }
 
 /// A link that is closed needs no word.

@@ -40,6 +40,14 @@ pub(crate) struct Lookout {
     turn: usize,
 }
 
+/// Returns the machines that a node was told of.
+pub(crate) fn peers_of(config: &MeshConfig) -> Vec<Endpoint> {
+    match &config.network {
+        Network::Machine { peers, .. } => peers.iter().map(endpoint_at).collect(),
+        Network::Link { .. } => Vec::new(),
+    }
+}
+
 impl Lookout {
     pub(crate) fn new(
         config: &MeshConfig,
@@ -47,10 +55,7 @@ impl Lookout {
         beacons: Option<Arc<UdpSocket>>,
         instance: u64,
     ) -> Lookout {
-        let peers = match &config.network {
-            Network::Machine { peers, .. } => peers.iter().map(endpoint_at).collect(),
-            Network::Link { .. } => Vec::new(),
-        };
+        let peers = peers_of(config);
         let (fabric, own, way) = (config.fabric.clone(), config.node, way.clone());
         Lookout { fabric, own, instance, way, beacons, peers, turn: 0 }
     }

@@ -7,7 +7,7 @@ use std::{
     path::PathBuf,
 };
 
-/// A directory of the founder's machine. Its errors are the host's, which do not name the file.
+/// A directory that the founder's machine has. Its errors are the host's, which do not name the file.
 #[derive(Clone, Debug)]
 pub struct Directory(PathBuf);
 

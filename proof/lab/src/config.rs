@@ -141,11 +141,21 @@ impl LabConfig {
         cpu.into_iter().chain(self.memory_per_node.map(|_| "memory")).collect()
     }
 
+    /// What it is called on this machine. A first node that takes turns with other machines has [a name of its own](FIRST_NODE), so that another node
+    /// of its fabric can be there, too.
+    pub(crate) fn local_name(&self) -> String {
+        let takes_turns = self.member.as_ref().is_some_and(|member| member.node.store.is_some());
+        format!("{}{}", self.name, if takes_turns { FIRST_NODE } else { "" })
+    }
+
     /// The name of the cgroups. A member's is its own: machines may share a kernel.
     pub(crate) fn group(&self) -> String {
         let lab = group_name(&self.name);
         match &self.member {
             None => lab,
+            Some(Member { node, .. }) if node.store.is_some() => {
+                format!("{lab}-{}-{}", node.name, node.machine)
+            }
             Some(Member { node, .. }) => format!("{lab}-{}", node.name),
         }
     }
@@ -184,6 +194,15 @@ impl LabConfig {
         }
         Ok(())
     }
+}
+
+/// Follows the name of a fabric where its first node is meant, and that has a store.
+const FIRST_NODE: &str = ":n1";
+
+/// Returns the fabric of what has this name on a machine.
+#[must_use]
+pub fn fabric_of(local_name: &str) -> &str {
+    local_name.strip_suffix(FIRST_NODE).unwrap_or(local_name)
 }
 
 /// Refuses what cannot be the name of a lab or a fabric.

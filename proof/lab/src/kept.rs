@@ -4,6 +4,7 @@
 //! /var/lib/dunix/<fabric>.files/ca.pem    whose they are: a fabric's name may be given again
 //!                               tree/     names, data, volumes and which PIDs were given: the first node's own
 //!                               views.<node>/<number>-<volume>/     names and data of a copy-on-write volume
+//!                               store     in the place of tree/: a link to <store>/<fabric>.files, which has ca.pem and tree/
 //! ```
 
 use crate::config::NodeConfig;
@@ -20,11 +21,20 @@ use std::path::{Path, PathBuf};
 
 /// Before the name of a node, the directory of its views.
 const VIEWS: &str = "views.";
+const TREE: &str = "tree";
+const STORE: &str = "store";
 
 /// Where the files of a fabric are kept. No lab is called so: its name has no dot.
 #[must_use]
 pub fn files_directory(fabric: &str) -> PathBuf {
     Path::new(STORE_DIRECTORY).join(format!("{fabric}.files"))
+}
+
+/// Where the tree of a fabric is kept: there, or in the store that this machine has used last.
+#[must_use]
+pub fn tree_directory(fabric: &str) -> PathBuf {
+    let own = files_directory(fabric);
+    fs::read_link(own.join(STORE)).unwrap_or(own).join(TREE)
 }
 
 /// Names the fabrics whose files this machine keeps.
@@ -56,8 +66,12 @@ pub fn view_folder(volume: VolumeId, name: &str) -> String {
 /// # Errors
 /// The host's.
 pub fn kept_views(fabric: &str) -> io::Result<Vec<(VolumeId, PathBuf)>> {
+    views_in(&files_directory(fabric))
+}
+
+fn views_in(directory: &Path) -> io::Result<Vec<(VolumeId, PathBuf)>> {
     let mut found = Vec::new();
-    for views in fs::read_dir(files_directory(fabric))? {
+    for views in fs::read_dir(directory)? {
         let views = views?;
         if !views.file_name().to_string_lossy().starts_with(VIEWS) {
             continue;
@@ -79,7 +93,8 @@ pub(crate) fn views(node: &NodeConfig, makes: bool) -> io::Result<OwnedFd> {
     if !makes {
         fs::metadata(files_directory(&node.fabric).join(&name))?;
     }
-    let views = part(node, &name).map_err(|error| io::Error::other(error.to_string()))?;
+    let views = part(node, &files_directory(&node.fabric), &name);
+    let views = views.map_err(|error| io::Error::other(error.to_string()))?;
     let id = id_first(node.node.member());
     std::os::unix::fs::chown(&views, Some(id), Some(id))?;
     let copy = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
@@ -89,16 +104,60 @@ pub(crate) fn views(node: &NodeConfig, makes: bool) -> io::Result<OwnedFd> {
 /// Returns the directory for what the fabric's guests write; makes it at its first start.
 ///
 /// # Errors
-/// It has the files of another fabric; the host's.
+/// It has the files of another fabric, or they are in a store that the node is not given; the host's.
 pub(crate) fn tree(node: &NodeConfig) -> Result<PathBuf, LabError> {
-    part(node, "tree")
+    let own = files_directory(&node.fabric);
+    let link = own.join(STORE);
+    match (&node.store, fs::read_link(&link)) {
+        (Some(store), _) => Ok(stored(node, store)?.join(TREE)),
+        (None, Err(_)) => part(node, &own, TREE),
+        (None, Ok(last)) => {
+            let (store, link) = (last.parent().unwrap_or(&last).display(), link.display());
+            Err(LabError::Config(format!(
+                "the fabric's files are in {store}: say --store {store}, or remove {link} to begin anew"
+            )))
+        }
+    }
 }
 
-fn part(node: &NodeConfig, name: &str) -> Result<PathBuf, LabError> {
-    let directory = files_directory(&node.fabric);
-    let failed = LabError::state(&directory);
+/// Returns the fabric's directory in a store, and notes that its files are there. Makes it, unless this machine knows of files elsewhere.
+///
+/// # Errors
+/// That, or it has the files of another fabric; the host's.
+pub(crate) fn stored(node: &NodeConfig, store: &str) -> Result<PathBuf, LabError> {
+    let own = files_directory(&node.fabric);
+    let (link, tree) = (own.join(STORE), own.join(TREE));
+    let directory = Path::new(store).join(own.file_name().unwrap_or_default());
+    let (shown, last) = (directory.display(), fs::read_link(&link).ok());
+    if tree.join("journal").exists() {
+        let tree = tree.display();
+        return Err(LabError::Config(format!(
+            "this machine has files of the fabric; to go on with them: mkdir -m 700 {shown} && mv {tree} {shown}"
+        )));
+    }
+    if let Some(last) = last.as_ref().filter(|_| !directory.exists()) {
+        let (last, link) = (last.display(), link.display());
+        return Err(LabError::Config(format!(
+            "there is no {shown}, and the fabric's files were in {last}: is that mounted? To begin anew remove {link}"
+        )));
+    }
+    part(node, &directory, TREE)?;
+    if last.as_ref() != Some(&directory) {
+        let note = || {
+            make_private(&own)?;
+            last.iter().try_for_each(|_| fs::remove_file(&link))?;
+            std::os::unix::fs::symlink(&directory, &link)?;
+            fs::File::open(&own)?.sync_all()
+        };
+        note().map_err(LabError::state(&link))?;
+    }
+    Ok(directory)
+}
+
+fn part(node: &NodeConfig, directory: &Path, name: &str) -> Result<PathBuf, LabError> {
+    let failed = LabError::state(directory);
     let (owner, part) = (directory.join("ca.pem"), directory.join(name));
-    let has_views = || !kept_views(&node.fabric).is_ok_and(|views| views.is_empty());
+    let has_views = || !views_in(directory).is_ok_and(|views| views.is_empty());
     let prepared = match fs::read_to_string(&owner) {
         Ok(owner) if owner == node.ca_pem => make_private(&part),
         // A fabric that never began has none.
@@ -111,7 +170,8 @@ fn part(node: &NodeConfig, name: &str) -> Result<PathBuf, LabError> {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
         _ => {
             // The owner last and at once: without one there were no files yet.
-            let fresh = owner.with_extension("new");
+            // Machines that share a store may begin at the same time.
+            let fresh = owner.with_extension(format!("{}.new", node.machine));
             make_private(&part)
                 .and_then(|()| fs::write(&fresh, &node.ca_pem))
                 .and_then(|()| fs::File::open(&fresh)?.sync_all())

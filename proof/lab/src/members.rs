@@ -16,8 +16,7 @@ pub(crate) fn node_configs(config: &LabConfig) -> Result<Vec<NodeConfig>, LabErr
         let interface = NODE_INTERFACE.to_owned();
         let (cpus, memory) = (config.cpus(), config.memory_per_node);
         let (outside, trusted) = (config.outside, config.trusted.clone());
-        let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
-        let node = NodeConfig { admits: true, machine, ..node.clone() };
+        let node = NodeConfig { admits: true, ..node.clone() };
         return Ok(vec![NodeConfig { interface, cpus, memory, outside, trusted, ..node }]);
     }
     let mut nodes = make_members(&config.name, config.nodes)?;
@@ -124,6 +123,7 @@ impl FabricKeys {
             authority: NodeId(AUTHORITY),
             root: Root::Cow,
             durable: false,
+            store: None,
             spread: self.spread,
             baseline: self.baseline.clone(),
             cpus: all_cpus(),

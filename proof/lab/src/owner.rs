@@ -270,7 +270,7 @@ impl Parts {
     /// Starts what a lab without nodes consists of.
     fn start(config: &LabConfig) -> Result<Parts, LabError> {
         let hierarchies = cgroup::hierarchies().map_err(LabError::step("find the cgroups"))?;
-        let manifest = Manifest::new(&config.name, &config.group(), &hierarchies);
+        let manifest = Manifest::new(&config.local_name(), &config.group(), &hierarchies);
         let shares = config.member.as_ref().map(|member| Shares::of(&member.node));
         let state = State::create(Manifest { shares, ..manifest })?;
         // The janitor first: whatever is made later has somebody to remove it.

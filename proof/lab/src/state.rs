@@ -5,7 +5,7 @@
 //! is made. The lock on the first directory says that somebody looks after the lab: its owner, or
 //! its janitor. Whoever gets the lock of a lab that they did not make may remove it.
 
-use crate::config::name_fits;
+use crate::config::{fabric_of, name_fits};
 use crate::error::LabError;
 use crate::shared::Shares;
 use dunix_linux::cgroup::{self, Hierarchy};
@@ -279,7 +279,7 @@ fn sweep_one(run: &Path, name: &str) -> io::Result<bool> {
 fn left_names(directory: &str) -> Vec<String> {
     let Ok(entries) = fs::read_dir(directory) else { return Vec::new() };
     let names = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok());
-    names.filter(|name| name_fits(name)).collect()
+    names.filter(|name| name_fits(fabric_of(name))).collect()
 }
 
 /// Makes a directory, or finds it. Janitors and sweeps remove empty ones at any time, also between the steps of that.

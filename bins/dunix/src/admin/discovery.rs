@@ -3,6 +3,7 @@
 //! Who may not look into such a directory has the [door](super::door) beside it (`NAME.sock`), if there is one.
 
 use anyhow::{Result, bail};
+use dunix_lab::fabric_of;
 use std::{
     fs, io,
     path::{Path, PathBuf},
@@ -49,6 +50,14 @@ pub fn find(run_dir: &Path, name: Option<&str>) -> Result<Fabric> {
         return Ok(Fabric { name: "of this program".to_owned(), sockets: vec![INSIDE.into()] });
     }
     let mut fabrics = live(run_dir)?;
+    // A first node with a store comes and goes: beside another node of its fabric it is meant by its whole name only.
+    let all: Vec<String> = fabrics.iter().map(|fabric| fabric.name.clone()).collect();
+    fabrics.retain(|Fabric { name: own, .. }| {
+        let fabric = fabric_of(own);
+        fabric == own || name == Some(own) || !all.iter().any(|other| other == fabric)
+    });
+    let is_called =
+        |fabric: &Fabric, name| [&*fabric.name, fabric_of(&fabric.name)].contains(&name);
     let names = |fabrics: &[Fabric]| {
         fabrics.iter().map(|fabric| fabric.name.as_str()).collect::<Vec<_>>().join(", ")
     };
@@ -57,7 +66,7 @@ pub fn find(run_dir: &Path, name: Option<&str>) -> Result<Fabric> {
             Some(name) => bail!("no fabric {name:?} runs here; {START_ONE} --name {name}"),
             None => bail!("no fabric runs here; {START_ONE}"),
         },
-        Some(name) => match fabrics.iter().position(|fabric| fabric.name == name) {
+        Some(name) => match fabrics.iter().position(|fabric| is_called(fabric, name)) {
             Some(index) => Ok(fabrics.swap_remove(index)),
             None => bail!("no fabric {name:?} runs here; running: {}", names(&fabrics)),
         },
@@ -135,6 +144,21 @@ mod tests {
     fn fabric(root: &Path, name: &str) -> UnixListener {
         fs::create_dir_all(root.join(name)).unwrap();
         UnixListener::bind(root.join(name).join("n1.sock")).unwrap()
+    }
+
+    #[test]
+    fn a_first_node_with_a_store_is_meant_where_no_other_is() {
+        let root = std::env::temp_dir().join(format!("dunix-beside-{}", std::process::id()));
+        let found =
+            || [None, Some("a"), Some("a:n1")].map(|name| Some(find(&root, name).ok()?.name));
+        let (first, other) = (fabric(&root, "a:n1"), Some("a".to_owned()));
+        let alone = Some("a:n1".to_owned());
+        assert_eq!(found(), [alone.clone(), alone.clone(), alone.clone()]);
+        let _second = fabric(&root, "a");
+        assert_eq!(found(), [other.clone(), other.clone(), alone]);
+        drop(first);
+        assert_eq!(found(), [other.clone(), other, None]);
+        fs::remove_dir_all(&root).unwrap();
     }
 
     #[test]

@@ -55,6 +55,7 @@ fn members() -> RangedI64ValueParser<u32> {
 /// the same file, without the programs that ran on it. When n1 is ended, or its daemon crashes, the programs of the others wait
 /// for it, for half an hour at most; if its machine is cut off they end, and so they do if it loses power, unless it is --durable.
 /// See dunix-drain(1). What was written in the fabric is kept on n1's machine, in /var/lib/dunix/NAME.files; remove that folder to begin anew.
+/// With --store it is kept where several machines have it, and another one takes n1's place.
 ///
 /// The nodes are either all on one link, where they find each other (--interface), or each reaches all others' machines
 /// at a TCP port, in both directions; then a node asks one that it knows for the others (--peer).
@@ -65,6 +66,7 @@ Examples:
   dunix node n1.json                          machines anywhere: the first one listens on port 4747
   dunix node n2.json --peer 192.0.2.1         and the others ask it
   dunix node n1.json --durable                the others' programs outlast a loss of this machine's power
+  dunix node n1.json --store /mnt/ceph/dunix    on two machines: the second stands by, and is n1 when the first is gone
   dunix node n2.json --cpus 2 --memory 8G     a part of this machine: the rest stays yours
   dunix node n2.json --baseline x86-64-v3,aes    machines with different processors
   dunix node n2.json --group staff            its members need not be root to use the fabric
@@ -125,6 +127,13 @@ pub struct NodePlaceArgs {
     /// hold for volumes. Other nodes ignore it, so that all can have the same options.
     #[arg(long)]
     pub durable: bool,
+    /// n1 only: keep the fabric's files in this folder, which several machines have, so that they can take n1's place; implies --durable
+    ///
+    /// Start n1's file with it on each of them: the first is the node, and the others stand by. When that has ended, or the file system has given it up,
+    /// one of them goes on, and so do the programs of other nodes. The machines need the same programs and libraries, as of one image. Locks (flock) must
+    /// hold between them, and the file system must shut out a machine that has lost its locks, as CephFS does and NFS does not. Other nodes ignore it.
+    #[arg(long, value_name = "DIR")]
+    pub store: Option<PathBuf>,
     /// Let programs of this node reach other machines, as those of this machine do (needs slirp4netns)
     #[arg(long)]
     pub outside: bool,

@@ -1,5 +1,7 @@
 //! `dunix node`: this machine as a node of a fabric; inside of it, the node's keeper and daemon.
 
+mod standby;
+
 use super::lab::{Readiness, host, open_door, readiness, report_end, signal_status, supervise};
 use super::{EXIT_DUNIX, Failure, init, runtime};
 use crate::{
@@ -8,7 +10,7 @@ use crate::{
     keeper, node,
 };
 use dunix_lab::{
-    Grant, LINK_NETWORK, Lab, LabConfig, LabEnd, LabError, Member, NodeConfig, NodeHandle,
+    Grant, LINK_NETWORK, Lab, LabConfig, LabEnd, LabError, Member, NodeConfig, NodeHandle, Turn,
     files_directory,
 };
 use dunix_linux::signal::{take_signal, termination_signals};
@@ -18,8 +20,9 @@ use std::collections::BTreeSet;
 use std::io::IsTerminal;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::os::fd::AsFd;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// The port of machines whose nodes are not on one link.
@@ -58,7 +61,10 @@ pub(super) fn be_node(file: &Path, args: &NodePlaceArgs) -> Result<u8, LabError>
     let baseline = args.baseline.or(of_file);
     baseline.into_iter().try_for_each(check_baseline)?;
     node.baseline = baseline.map(|baseline| baseline.to_string());
-    node.durable = args.durable && node.node == node.authority;
+    node.machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    let is_first = node.node == node.authority;
+    node.store = args.store.as_deref().filter(|_| is_first).map(standby::find_store).transpose()?;
+    node.durable = is_first && (args.durable || node.store.is_some());
     let place = match &args.interface {
         Some(interface) => {
             node.port = None;
@@ -74,9 +80,12 @@ pub(super) fn be_node(file: &Path, args: &NodePlaceArgs) -> Result<u8, LabError>
     let (name, fabric) = (node.name.clone(), node.fabric.clone());
     let hint = if std::io::stderr().is_terminal() { "; ^C ends it" } else { "" };
     let mut up = format!("node {name} of fabric {fabric} is up at {place}{hint}");
-    if node.node == node.authority {
-        up += &format!("\nthe fabric's files are kept in {}", files_directory(&fabric).display());
+    if is_first {
+        let kept = node.store.clone().map_or_else(|| files_directory(&fabric), PathBuf::from);
+        up += &format!("\nthe fabric's files are kept in {}", kept.display());
     }
+    let turn = node.store.as_deref().map(|store| Turn::open(&node, store).map(Arc::new));
+    let turn = turn.transpose()?;
     let mut config = LabConfig::of_member(Member { node, interface: args.interface.clone() });
     (config.cpus_per_node, config.memory_per_node) = (args.cpus, args.memory);
     config.outside = args.outside;
@@ -86,6 +95,11 @@ pub(super) fn be_node(file: &Path, args: &NodePlaceArgs) -> Result<u8, LabError>
         args.device.iter().map(|path| Grant { node: None, path: path.clone() }).collect();
     let (mut early_crashes, mut failed_starts) = (0, 0);
     loop {
+        if let Some(turn) = &turn
+            && let Some(status) = standby::await_turn(turn, &name)?
+        {
+            return Ok(status);
+        }
         let started = Instant::now();
         let ended = run_until_ended(&config, args.group, &up);
         // Its next life is asked the same again.

@@ -24,6 +24,7 @@ mod rest;
 mod secrets;
 mod serve;
 mod settings;
+mod tenure;
 mod terminals;
 mod tree;
 mod users;

@@ -9,6 +9,7 @@
 //! Invariants: what a rest has written counts for the next start only, and only if somebody has waited: the tree has changed since otherwise.
 //! What was there at a crash counts until the machine starts anew: its kernel has all that was acknowledged. Of a durable tree its disk has.
 
+use dunix_admin_api::NodeConfig;
 use dunix_coordination::{Key, Register, Store};
 use dunix_files::{Earlier, Files};
 use dunix_ids::NodeId;
@@ -24,7 +25,7 @@ use std::{
 };
 
 /// Of what is kept.
-const VERSION: u8 = 3;
+const VERSION: u8 = 4;
 /// Names the present life of the machine's kernel (random(4)).
 const BOOT: &str = "/proc/sys/kernel/random/boot_id";
 /// How long programs of this node may take to end.
@@ -37,7 +38,7 @@ const GRANTED_WITHIN: Duration = Duration::from_secs(30);
 pub(super) struct Known {
     pub(super) mesh: Rested,
     end: LastEnd,
-    /// Of `mesh`. What is kept may end before this.
+    /// Of `mesh`, which is written without them.
     given_up: Vec<NodeId>,
 }
 
@@ -67,11 +68,7 @@ impl Known {
     }
 
     fn read(store: Arc<dyn Store>) -> io::Result<Option<Known>> {
-        let Ok(known) = register(store.clone()).read() else {
-            let short = Register::<(Rested, LastEnd)>::new(store, Key::Members, VERSION).read()?;
-            return Ok(short.map(|(mesh, end)| Known::new(mesh, end)));
-        };
-        Ok(known.map(|mut known| {
+        Ok(register(store).read()?.map(|mut known| {
             for node in &known.given_up {
                 known.mesh.admissions.give_up(*node);
             }
@@ -142,13 +139,17 @@ fn note(kept: &Register<Known>, mesh: Rested, is_durable: bool) -> io::Result<()
 pub(super) struct Diary {
     kept: Register<Known>,
     is_durable: bool,
+    /// The next life may be on another machine.
+    may_move: bool,
     /// It rests: the last word is written.
     is_closed: Arc<Mutex<bool>>,
 }
 
 impl Diary {
-    pub(super) fn begin(store: Arc<dyn Store>, mesh: &Mesh, is_durable: bool) -> Diary {
-        let diary = Diary { kept: register(store), is_durable, is_closed: Arc::default() };
+    pub(super) fn begin(store: Arc<dyn Store>, mesh: &Mesh, config: &NodeConfig) -> Diary {
+        let (is_durable, may_move) = (config.durable, config.store.is_some());
+        let diary =
+            Diary { kept: register(store), is_durable, may_move, is_closed: Arc::default() };
         let writer = diary.clone();
         mesh.keep_known(move |known| writer.note(known));
         diary
@@ -227,6 +228,10 @@ impl Founder {
         let written = tokio::task::spawn_blocking(move || {
             // What is written next counts however the machine is switched off.
             super::tree::sync()?;
+            if diary.may_move {
+                // What the tree has in memory knows files by this machine's numbers.
+                return diary.close(&Known::new(mesh, LastEnd::Lost));
+            }
             let parts = Parts { tree: Some(tree.left()), locks, ports, keepers };
             diary.close(&Known::new(mesh, LastEnd::Rested(Box::new(parts))))
         });
@@ -240,14 +245,12 @@ mod tests {
     use dunix_coordination::Directory;
 
     #[test]
-    fn what_is_kept_is_read_with_or_without_those_given_up() {
+    fn who_was_given_up_stays_so_in_later_lives() {
         let path = std::env::temp_dir().join(format!("dunix-known-{}", std::process::id()));
         fs::create_dir(&path).unwrap();
         let store: Arc<dyn Store> = Arc::new(Directory::new(&path));
         // The first node, of founding 7, has admitted the second, and is linked with nobody.
-        let short = ([1_u8, 7, 1, 2, 2, 0, 0], LastEnd::Rested(Box::default()));
-        Register::new(store.clone(), Key::Members, VERSION).write(&short).unwrap();
-        let mut mesh = take(store.clone(), false).unwrap().mesh;
+        let mut mesh = dunix_wire::decode::<Rested>(&[1, 7, 1, 2, 2, 0, 0]).unwrap();
         assert_eq!(mesh.nodes(), [NodeId(1)]);
 
         mesh.admissions.give_up(NodeId(2));

@@ -11,6 +11,7 @@ use super::{
     place::ByLoad,
     resolver,
     rest::{self, Diary, Founder, Known, Parts},
+    tenure,
     terminals::NodeTerminals,
     tree,
     volumes::{GuestMounts, among_guests, viewpoint},
@@ -29,7 +30,7 @@ use dunix_guest_abi::arena::{
 use dunix_guest_abi::doorbell::PROCESS_FILES;
 use dunix_ids::VolumeId;
 use dunix_keeper::{KEEPER_FD, LeaseTimer};
-use dunix_lab::{Machine, files_directory};
+use dunix_lab::{Machine, STORE_DIRECTORY};
 use dunix_linux::capabilities::{self, CapabilitySet};
 use dunix_linux::{
     descriptors::inherited,
@@ -180,6 +181,9 @@ async fn serve_node(start: Start) -> Result<End> {
     // What outlives the fabric.
     let store = (config.admits && config.node == config.authority)
         .then(|| Arc::new(Directory::new(tree::UPPER)) as Arc<dyn Store>);
+    if config.store.is_some() {
+        tenure::begin().context("the lock of the store")?;
+    }
     if config.durable {
         // Before that is promised: an earlier life may have left something to the kernel.
         tree::sync().context("the tree's disk")?;
@@ -198,7 +202,7 @@ async fn serve_node(start: Start) -> Result<End> {
     // What it knew is of use only if somebody has waited.
     let known = known.filter(|_| mesh.node() != config.node);
     (config.node, config.authority) = (mesh.node(), mesh.founder());
-    let diary = store.clone().map(|store| Diary::begin(store, &mesh, config.durable));
+    let diary = store.clone().map(|store| Diary::begin(store, &mesh, &config));
     let left = known.as_ref().map(|known| known.mesh.nodes());
     let is_back = left.is_some();
     let (earlier, Parts { locks, ports, keepers, .. }, asks) =
@@ -312,7 +316,8 @@ async fn serve_node(start: Start) -> Result<End> {
     let table = store.map(|store| Kept { store, others_went_on: is_back });
     let mounts = Mounts::start(&mesh, config.node, Arc::new(site), table).await;
     let mounts = mounts.with_context(|| {
-        format!("{}", files_directory(&config.fabric).join("tree/volumes").display())
+        let kept = config.store.as_deref().unwrap_or(STORE_DIRECTORY);
+        format!("{kept}/{}.files/tree/volumes", config.fabric)
     })?;
     let terminals = NodeTerminals::start(config.node, processes.clone(), space.id_first)?;
     calls.set_terminals(terminals.clone());

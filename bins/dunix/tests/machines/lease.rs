@@ -1,6 +1,6 @@
 //! A node that hangs: its programs do not run while others take them for dead, and those elsewhere are not taken for that.
 
-use crate::rig::{Keys, Link, Machine};
+use crate::rig::{Keys, Link, Machine, can_freeze};
 use crate::{UP, first_line, nodes_of, up};
 use rustix::process::{Pid, Signal};
 use std::process::Stdio;
@@ -26,9 +26,8 @@ pub(crate) fn computes(pid: Pid) -> bool {
 /// The daemon can do nothing about it, so its keeper has to.
 #[test]
 fn programs_stand_still_before_their_hanging_node_counts_as_dead() {
-    let mounts = std::fs::read_to_string("/proc/self/mounts").expect("mounts");
-    if !mounts.contains(" cgroup2 rw") {
-        return dunix_skip::skip("needs control groups of version 2");
+    if !can_freeze() {
+        return;
     }
     let link = Link::new(2);
     let keys = Keys::new("lease", 2);

@@ -12,6 +12,7 @@ mod pids;
 mod power;
 mod rehoming;
 mod rig;
+mod standby;
 mod starting;
 mod unmet;
 mod volumes;

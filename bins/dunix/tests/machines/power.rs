@@ -3,15 +3,14 @@
 //! The first one falls silent then. If its tree is durable the others wait for it: they go on if it had lost power, and end if it was only cut off.
 
 use crate::first_node::{begin_log, begin_work, check_log, end_log, end_work};
-use crate::rig::{Keys, Link, Machine, add_file_system};
+use crate::rig::{Keys, Link, Machine, can_freeze};
 use crate::{UP, first_line, start_with, up};
 use dunix_scenarios::amount;
 use rustix::{fs::FallocateFlags, process::Signal};
 use std::{io::Read, process::Stdio};
 
-const NEEDS: &str = "needs mke2fs, and ext4 on a loop device";
 /// How many rounds the programs of [`begin_work`] have done.
-const ROUNDS: [&str; 5] = ["run", "--", "sh", "-c", "cat /srv/done 2>/dev/null | wc -l"];
+pub(crate) const ROUNDS: [&str; 5] = ["run", "--", "sh", "-c", "cat /srv/done 2>/dev/null | wc -l"];
 
 fn first_up(link: &Link, keys: &Keys) -> Machine {
     let mut one = start_with(link, keys, (1, &["--durable"]), "");
@@ -19,7 +18,7 @@ fn first_up(link: &Link, keys: &Keys) -> Machine {
     one
 }
 
-fn wait_until_missed(by: &Machine) {
+pub(crate) fn wait_until_missed(by: &Machine) {
     by.wait_until_prints(&["nodes", "--json"], |json| {
         let nodes: Vec<serde_json::Value> = serde_json::from_str(json).expect("JSON");
         nodes.iter().any(|node| node["name"] == "n1" && node["state"] == "down")
@@ -29,10 +28,7 @@ fn wait_until_missed(by: &Machine) {
 /// From both nodes: in the tree, which the first machine keeps, and in a directory and a view of the second one.
 #[test]
 fn what_was_synced_outlasts_a_loss_of_power() {
-    let link = Link::new(2);
-    if !link.spaces.iter().all(|space| add_file_system(space)) {
-        return dunix_skip::skip(NEEDS);
-    }
+    let Some(link) = Link::with_disks(2, 2) else { return };
     let keys = Keys::new("synced", 2);
     let mut machines = [1, 2].map(|node| up(&link, &keys, node));
     for (name, options) in [("plain", &[][..]), ("view", &["--cow"])] {
@@ -78,10 +74,7 @@ fn what_was_synced_outlasts_a_loss_of_power() {
 /// The first time it stays away until it is missed; later it is back before.
 #[test]
 fn others_work_on_though_the_first_machine_loses_power() {
-    let link = Link::new(3);
-    if !add_file_system(&link.spaces[0]) {
-        return dunix_skip::skip(NEEDS);
-    }
+    let Some(link) = Link::with_disks(3, 1) else { return };
     let keys = Keys::new("power", 3);
     let mut one = first_up(&link, &keys);
     let [two, three] = [2, 3].map(|node| up(&link, &keys, node));
@@ -107,10 +100,7 @@ fn others_work_on_though_the_first_machine_loses_power() {
 /// With the first node's own programs, too, and unlike what its machine has written beside the fabric.
 #[test]
 fn what_was_answered_outlasts_a_loss_of_power() {
-    let link = Link::new(1);
-    if !add_file_system(&link.spaces[0]) {
-        return dunix_skip::skip(NEEDS);
-    }
+    let Some(link) = Link::with_disks(1, 1) else { return };
     let keys = Keys::new("answered", 1);
     let one = first_up(&link, &keys);
     let show = ["run", "--", "sh", "-c", "cd /srv; stat -c '%n %a %s %y' d/*; cat d/*"];
@@ -128,10 +118,7 @@ fn what_was_answered_outlasts_a_loss_of_power() {
 
 #[test]
 fn a_durable_tree_may_be_full_when_it_loses_power() {
-    let link = Link::new(2);
-    if !add_file_system(&link.spaces[0]) {
-        return dunix_skip::skip(NEEDS);
-    }
+    let Some(link) = Link::with_disks(2, 1) else { return };
     let keys = Keys::new("full", 2);
     let (one, two) = (first_up(&link, &keys), up(&link, &keys, 2));
     let run = |script| two.dunix(&["run", "--local", "-e", "LC_ALL=C", "--", "sh", "-c", script]);
@@ -151,10 +138,7 @@ fn a_durable_tree_may_be_full_when_it_loses_power() {
 /// It need not be durable for that.
 #[test]
 fn the_plug_may_be_pulled_when_the_first_node_has_ended() {
-    let link = Link::new(2);
-    if !add_file_system(&link.spaces[0]) {
-        return dunix_skip::skip(NEEDS);
-    }
+    let Some(link) = Link::with_disks(2, 1) else { return };
     let keys = Keys::new("plug", 2);
     let [one, two] = [1, 2].map(|node| up(&link, &keys, node));
     one.dunix(&["run", "--local", "--", "sh", "-c", "echo written > /srv/note"]);
@@ -168,9 +152,8 @@ fn the_plug_may_be_pulled_when_the_first_node_has_ended() {
 
 #[test]
 fn who_was_cut_off_from_a_durable_first_machine_stands_still_and_ends() {
-    let mounts = std::fs::read_to_string("/proc/self/mounts").expect("mounts");
-    if !mounts.contains(" cgroup2 rw") {
-        return dunix_skip::skip("needs control groups of version 2");
+    if !can_freeze() {
+        return;
     }
     let link = Link::new(2);
     let keys = Keys::new("silent", 2);

@@ -47,6 +47,16 @@ impl Link {
         link
     }
 
+    /// One whose first so many machines can [lose power](Mains); `None` if this host cannot, and the test is said to be skipped.
+    pub(crate) fn with_disks(machines: usize, disks: usize) -> Option<Link> {
+        let link = Link::new(machines);
+        let has_them = link.spaces[..disks].iter().all(|space| add_file_system(space));
+        if !has_them {
+            dunix_skip::skip("needs mke2fs, and ext4 on a loop device");
+        }
+        has_them.then_some(link)
+    }
+
     fn plug(&self, machine: usize) {
         let (port, space) = (format!("p{machine}"), self.spaces[machine].as_str());
         let add = ["-n", &self.switch, "link", "add", &port, "type", "veth", "peer", "port"];
@@ -56,7 +66,7 @@ impl Link {
     }
 
     /// Gives a machine another cable; what it had on the last one is gone.
-    fn replace(&self, machine: usize) {
+    pub(crate) fn replace(&self, machine: usize) {
         ip(&["-n", &self.switch, "link", "delete", &format!("p{machine}")]);
         self.plug(machine);
     }
@@ -133,7 +143,7 @@ pub(crate) fn disk(space: &str) -> PathBuf {
 }
 
 /// Gives a machine a file system of its own for `/var/lib`, so that it can [lose power](Mains); false: this host cannot.
-pub(crate) fn add_file_system(space: &str) -> bool {
+fn add_file_system(space: &str) -> bool {
     let script = "mkdir -p \"$0/lib\" && mke2fs -q -t ext4 \"$0/image\" 512M && mount -o loop \"$0/image\" \"$0/lib\"";
     let tried =
         Command::new("unshare").args(["--mount", "sh", "-c", script]).arg(disk(space)).output();
@@ -145,6 +155,16 @@ fn await_unmount(space: &str) {
     let devices =
         || Command::new("losetup").arg("--associated").arg(disk(space).join("image")).output();
     wait_until("it is unmounted", || devices().expect("losetup runs").stdout.is_empty());
+}
+
+/// Whether keepers can freeze programs on this host; else the test is said to be skipped.
+pub(crate) fn can_freeze() -> bool {
+    let mounts = std::fs::read_to_string("/proc/self/mounts").expect("mounts");
+    let can = mounts.contains(" cgroup2 rw");
+    if !can {
+        dunix_skip::skip("needs control groups of version 2");
+    }
+    can
 }
 
 /// Waits for what nobody announces.
@@ -191,14 +211,14 @@ impl Machine {
 
     /// The same of a node that has a fault at this point (`DUNIX_FAULT`).
     pub(crate) fn start_with_fault(space: &str, arguments: &[&str], fault: &str) -> Machine {
-        Machine::start_with(space, arguments, ("DUNIX_FAULT", fault))
+        Machine::start_with(space, arguments, &[("DUNIX_FAULT", fault)])
     }
 
-    /// The same with this variable in its environment.
+    /// The same with these variables in its environment. `MACHINE` is its name, if not the host's; `MOUNTS_OF` a process whose mounts it begins with.
     pub(crate) fn start_with(
         space: &str,
         arguments: &[&str],
-        (name, value): (&str, &str),
+        variables: &[(&str, &str)],
     ) -> Machine {
         // What a machine keeps there is its own, and outlives its node. Not over /var/lib/dunix: a lab on the host that
         // ends removes that folder, and the kernel what is mounted over it elsewhere. Tests work in /srv, where the host's names
@@ -207,18 +227,33 @@ impl Machine {
              && case $DUNIX in /srv/*) ;; *) mount --bind \"$DISK/srv\" /srv ;; esac \
              && mount --bind \"$DISK/run\" /run && mount --bind \"$DISK/lib\" /var/lib \
              && { ! test -e \"$DISK/image\" || mount -o loop \"$DISK/image\" /var/lib; } \
+             && { test -z \"$MACHINE\" || hostname \"$MACHINE\"; } \
              && exec nsenter --net=/proc/self/fd/9 \"$DUNIX\" \"$@\"";
+        let mounts = variables.iter().filter(|(name, _)| *name == "MOUNTS_OF");
         let node = Command::new("setpriv")
-            .args(["--pdeathsig", "KILL", "unshare", "--mount", "sh", "-c", script, "machine"])
+            .args(["--pdeathsig", "KILL"])
+            .args(mounts.flat_map(|(_, process)| ["nsenter", "--mount", "--target", process]))
+            .args(["unshare", "--mount", "--uts", "sh", "-c", script, "machine"])
             .args(arguments)
             .env("SPACE", format!("/run/netns/{space}"))
             .env("DISK", disk(space))
             .env("DUNIX", DUNIX)
-            .env(name, value)
+            .env_remove("MACHINE")
+            .envs(variables.iter().copied())
             .stderr(Stdio::piped())
             .spawn();
         let mut node = node.expect("unshare starts");
         let said = listen(&mut node, space);
+        Machine { node, said }
+    }
+
+    /// Starts a further node on it.
+    pub(crate) fn start_beside(&self, arguments: &[&str]) -> Machine {
+        let entered = self.command(arguments);
+        let mut node = Command::new("setpriv");
+        node.args(["--pdeathsig", "KILL"]).arg(entered.get_program()).args(entered.get_args());
+        let mut node = node.stderr(Stdio::piped()).spawn().expect("nsenter starts");
+        let said = listen(&mut node, "beside");
         Machine { node, said }
     }
 
@@ -254,7 +289,7 @@ impl Machine {
         assert!(status.expect("sh runs").success(), "no {name}");
     }
 
-    /// Returns what cuts off its power. It is machine `at` of the link, and has a [file system](add_file_system).
+    /// Returns what cuts off its power. It is machine `at` of the link, and has a [disk](Link::with_disks).
     pub(crate) fn mains<'a>(&self, link: &'a Link, at: usize) -> Mains<'a> {
         Mains { link, at, file_system: File::open(self.path("var/lib")).expect("it is there") }
     }

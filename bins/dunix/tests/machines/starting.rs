@@ -56,7 +56,7 @@ fn a_node_is_a_service() {
     };
     let arguments = ["node", &keys.file(2), "--interface", "port"];
     let variable = ("NOTIFY_SOCKET", path.to_str().expect("plain"));
-    let two = Machine::start_with(&link.spaces[1], &arguments, variable);
+    let two = Machine::start_with(&link.spaces[1], &arguments, &[variable]);
     let first = hear();
     assert!(first.starts_with("STATUS=n2 waits: no node of fabric service is heard"), "{first}");
     let one = up(&link, &keys, 1);

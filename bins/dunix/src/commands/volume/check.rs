@@ -16,8 +16,8 @@ pub(super) fn run(fabric: Option<&str>, args: &VolumeFsckArgs) -> Result<(), Fai
         io::ErrorKind::PermissionDenied => Failure::failed("permission denied; run dunix as root"),
         _ => Failure::from(error),
     })?;
-    let fabric = choose(fabric, &kept).map_err(Failure::failed)?;
-    let tree = dunix_lab::files_directory(fabric).join("tree");
+    let fabric = choose(fabric.map(dunix_lab::fabric_of), &kept).map_err(Failure::failed)?;
+    let tree = dunix_lab::tree_directory(fabric);
     let tree = tree.exists().then_some((VolumeId::TREE, tree));
     let all: Vec<_> = tree.into_iter().chain(dunix_lab::kept_views(fabric)?).collect();
     if all.is_empty() {

@@ -1,0 +1,69 @@
+//! A founder whose files are in a store that other machines have, too: it lives only as long as it is sure to be their one writer.
+//!
+//! The file system takes the lock from a machine that is silent for long, and shuts it out. Well before that the daemon has ended, without a word: the
+//! other nodes wait for its next life then, instead of for a store that it does not reach, and its own programs do not run beside their successors.
+
+use super::{EXIT_CUT_OFF, tree::UPPER};
+use dunix_lab::TREE_LOCK;
+use std::{
+    fs::{File, TryLockError},
+    io::{self, ErrorKind},
+    os::unix::fs::FileExt,
+    path::Path,
+    sync::mpsc,
+    thread,
+    time::{Duration, Instant},
+};
+
+/// How long the last life may take to let go: its `dunix node` has, so it is being killed.
+const FREE_WITHIN: Duration = Duration::from_secs(10);
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+const BEAT_EVERY: Duration = Duration::from_secs(1);
+/// How long the store may be silent. CephFS gives a client 20 s at the least, and calls of other nodes fail after 30.
+const SILENCE_MAX: Duration = Duration::from_secs(15);
+
+/// Takes the lock for the rest of this process's life, and ends that when the store fails or falls silent.
+pub(super) fn begin() -> io::Result<()> {
+    let lock = take_lock()?;
+    let (beats, heard) = mpsc::sync_channel(0);
+    thread::Builder::new().name("store-beat".into()).spawn(move || {
+        while beats.send(beat(&lock)).is_ok() {
+            thread::sleep(BEAT_EVERY);
+        }
+    })?;
+    thread::Builder::new().name("store-watch".into()).spawn(move || {
+        let next = || heard.recv_timeout(SILENCE_MAX).unwrap_or(Err(ErrorKind::TimedOut.into()));
+        let error = loop {
+            if let Err(error) = next() {
+                break error;
+            }
+        };
+        tracing::error!(%error, "the store does not answer; another machine may take this one's place");
+        std::process::exit(EXIT_CUT_OFF.into());
+    })?;
+    Ok(())
+}
+
+fn take_lock() -> io::Result<File> {
+    let path = Path::new(UPPER).join(TREE_LOCK);
+    let file = File::options().write(true).create(true).truncate(false).open(path)?;
+    let since = Instant::now();
+    loop {
+        match file.try_lock() {
+            Err(TryLockError::WouldBlock) if since.elapsed() < FREE_WITHIN => {
+                thread::sleep(LOOK_EVERY);
+            }
+            taken => return Ok(taken.map(|()| file)?),
+        }
+    }
+}
+
+/// A store that says that it is full has answered.
+fn beat(lock: &File) -> io::Result<()> {
+    match lock.write_all_at(b"\n", 0).and_then(|()| lock.sync_data()) {
+        Err(error) if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => {
+            Ok(())
+        }
+        answer => answer,
+    }
+}

@@ -1,0 +1,338 @@
+//! Two machines have the first node's file and one store: one is the node, and the other takes its place.
+
+use crate::first_node::{begin_log, begin_work, check_log, end_log, end_work};
+use crate::power::ROUNDS;
+use crate::rig::{Keys, Link, Machine, Routes, disk, wait_until};
+use crate::{UP, first_line, line_of, lists, up};
+use dunix_scenarios::amount;
+use rustix::process::{Pid, Signal, kill_process};
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant, UNIX_EPOCH};
+
+const STANDS_BY: &str = "this machine stands by";
+/// The machines that have the first node's file: where they are on a link of four, and their names.
+const HEADS: [(usize, &str); 2] = [(0, "east"), (3, "west")];
+
+/// What one of those is started with.
+struct Head<'a> {
+    link: &'a Link,
+    at: usize,
+    name: &'a str,
+    file: String,
+    store: PathBuf,
+    /// The process whose mounts have the store.
+    mounts_of: String,
+}
+
+impl<'a> Head<'a> {
+    /// Both, with a folder of the host for a store.
+    fn both(link: &'a Link, keys: &Keys) -> [Head<'a>; 2] {
+        let store = disk(&link.spaces[1]).join("store");
+        fs::create_dir_all(&store).expect("made");
+        HEADS.map(|(at, name)| {
+            let (file, mounts_of) = (keys.file(1), std::process::id().to_string());
+            Head { link, at, name, file, store: store.clone(), mounts_of }
+        })
+    }
+
+    fn start_with(&self, options: &[&str]) -> Machine {
+        let arguments = [&["node", &self.file, "--interface", "port"], options].concat();
+        let variables = [("MACHINE", self.name), ("MOUNTS_OF", &self.mounts_of)];
+        Machine::start_with(&self.link.spaces[self.at], &arguments, &variables)
+    }
+
+    fn start(&self, until_says: &str) -> Machine {
+        let mut machine = self.start_with(&["--store", self.store.to_str().expect("plain")]);
+        machine.wait_until_says(until_says);
+        machine
+    }
+
+    /// Ends its node at this instant, and unheard.
+    fn lose(&self, machine: Machine) {
+        machine.signal_daemon(Signal::STOP);
+        self.link.cut(self.at);
+        drop(machine);
+        self.link.replace(self.at);
+    }
+}
+
+fn await_round(machine: &Machine) {
+    let before = machine.dunix(&ROUNDS);
+    machine.wait_until_prints(&ROUNDS, |now| now != before);
+}
+
+/// The two take turns: one is lost, the next is ended in order, and so on.
+#[test]
+fn others_work_on_when_another_machine_takes_the_first_one_s_place() {
+    let link = Link::new(4);
+    let keys = Keys::new("standby", 3);
+    let heads = Head::both(&link, &keys);
+    let mut one = heads[0].start(UP);
+    let [two, three] = [2, 3].map(|node| up(&link, &keys, node));
+    two.dunix(&["volume", "create", "data", "--size", "16M", "--mount=/srv/data"]);
+    let log = begin_log(&two, "echo $n >> /srv/data/log || exit 5");
+    let programs = [begin_work(&two, "--local", "one"), begin_work(&three, "--local", "two")];
+    for turn in 0..amount(3, 30) {
+        let (present, next) = (&heads[turn % 2], &heads[(turn + 1) % 2]);
+        let mut standby = next.start(&format!("{} is n1; {STANDS_BY}", present.name));
+        await_round(&two);
+        let since = Instant::now();
+        if turn % 3 == 1 {
+            one.end()
+        } else {
+            present.lose(one)
+        }
+        standby.wait_until_says(UP);
+        println!("{} is up after {:?}", next.name, since.elapsed());
+        one = standby;
+        check_log([&one, &two, &three]);
+        assert!(three.dunix(&["nodes"]).contains(next.name));
+    }
+    two.dunix(&["run", "--", "touch", "/srv/enough"]);
+    programs.into_iter().for_each(end_work);
+    assert_eq!(end_log(&one, log), one.dunix(&["run", "--", "cat", "/srv/data/log"]));
+    assert!(one.dunix(&["volume", "fsck", "--data"]).contains("store/standby.files/tree"));
+    [two, three, one].into_iter().for_each(Machine::end);
+}
+
+/// Nobody reads a part of one file and the rest of another.
+#[test]
+fn open_files_of_the_first_machine_go_on_where_the_next_has_copies() {
+    let link = Link::new(4);
+    let keys = Keys::new("copies", 2);
+    let heads = Head::both(&link, &keys);
+    for (head, date) in heads.iter().zip([1, 2]) {
+        let folder = disk(&link.spaces[head.at]).join("srv");
+        fs::create_dir_all(&folder).expect("made");
+        for (name, text, date) in [("copy", "same", 0), ("other", head.name, date)] {
+            fs::write(folder.join(name), format!("{text}\n{text}\n")).expect("written");
+            let dated = File::open(folder.join(name))
+                .and_then(|file| file.set_modified(UNIX_EPOCH + Duration::from_secs(date)));
+            dated.expect("dated");
+        }
+    }
+    let (one, mut standby, two) =
+        (heads[0].start(UP), heads[1].start(STANDS_BY), up(&link, &keys, 2));
+    let script = "cd /srv; exec 3< copy 4< other; read a <&3; read b <&4; echo $a $b; read _
+        cat <&3; cat <&4 2>&1; cat other";
+    let mut program = two.command(&["run", "--local", "-e", "LC_ALL=C", "--", "sh", "-c", script]);
+    let mut program = program.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("runs");
+    assert_eq!(first_line(&mut program), "same east\n");
+    one.end();
+    standby.wait_until_says(UP);
+    two.wait_until_prints(&["run", "--local", "--", "cat", "/srv/other"], |it| {
+        it == "west\nwest\n"
+    });
+    let said = String::from_utf8_lossy_owned(program.wait_with_output().expect("wait").stdout);
+    assert_eq!(said, "same\ncat: -: Stale file handle\nwest\nwest\n");
+    [two, standby].into_iter().for_each(Machine::end);
+}
+
+/// Who starts later finds the node at either; who was given up hears that from either.
+#[test]
+fn a_machine_stands_by_beyond_a_router() {
+    let routes = Routes::new(4);
+    let keys = Keys::new("beyond", 3);
+    let start = |at: usize, node, name, until_says| {
+        let (file, store) = (keys.file(node), keys.directory.to_str().expect("plain"));
+        let options = ["--store", store, "--peer", "10.0.0.2", "--peer", "10.0.3.2"];
+        let arguments = [&["node", &file][..], &options].concat();
+        let mut machine =
+            Machine::start_with(&routes.spaces()[at], &arguments, &[("MACHINE", name)]);
+        machine.wait_until_says(until_says);
+        machine
+    };
+    let (one, mut standby) = (start(0, 1, "east", UP), start(3, 1, "west", STANDS_BY));
+    let mut two = start(1, 2, "two", UP);
+    two.dunix(&["run", "--local", "--", "sh", "-c", "echo kept > /dev/shm/note"]);
+    drop(one);
+    standby.wait_until_says(UP);
+    let three = start(2, 3, "three", UP);
+    assert_eq!(three.dunix(&["run", "--local", "--", "cat", "/dev/shm/note"]), "kept\n");
+    three.end();
+
+    standby.end();
+    fs::remove_file(keys.directory.join("beyond.files/tree/members")).expect("it is there");
+    let one = start(0, 1, "east", UP);
+    two.wait_until_says("was cut off from fabric beyond");
+    two.wait_until_says(UP);
+    [two, one].into_iter().for_each(Machine::end);
+}
+
+/// Each machine has a node for programs as well, which commands mean unless they say otherwise.
+#[test]
+fn a_machine_with_another_node_stands_by() {
+    let link = Link::new(4);
+    let keys = Keys::new("beside", 3);
+    let heads = Head::both(&link, &keys);
+    let (one, mut standby) = (heads[0].start(UP), heads[1].start(STANDS_BY));
+    let [two, three] = [(&one, 2), (&standby, 3)].map(|(machine, node)| {
+        let mut beside = machine.start_beside(&["node", &keys.file(node), "--interface", "port"]);
+        beside.wait_until_says(UP);
+        beside
+    });
+    let log = begin_log(&three, "");
+    let node_of = |machine: &Machine, options: &[&str]| {
+        machine
+            .dunix(&[options, &["run", "--local", "grep", "^Node", "/proc/self/status"]].concat())
+    };
+    assert_eq!(node_of(&one, &[]), "Node:\tn2\n");
+    drop(one);
+    standby.wait_until_says(UP);
+    check_log([&standby, &two, &three]);
+    assert_eq!(node_of(&standby, &["--fabric", "beside"]), "Node:\tn3\n");
+    assert_eq!(node_of(&standby, &["--fabric", "beside:n1"]), "Node:\tn1\n");
+    end_log(&two, log);
+    [two, three, standby].into_iter().for_each(Machine::end);
+}
+
+/// No mistake begins the fabric anew, and each says what to do.
+#[test]
+fn files_get_into_a_store_and_are_not_overlooked_there() {
+    let link = Link::new(4);
+    let keys = Keys::new("stored", 1);
+    let [head, other] = Head::both(&link, &keys);
+    let refusal = |options: &[&str]| {
+        let (status, said) = head.start_with(options).wait_until_ended();
+        assert_eq!(status, Some(125), "{said}");
+        said
+    };
+    let one = up(&link, &keys, 1);
+    one.dunix(&["run", "--", "sh", "-c", "echo kept > /srv/note"]);
+    one.end();
+
+    let store = head.store.to_str().expect("plain");
+    assert!(refusal(&["--store", &format!("{store}/not")]).contains("is it mounted?"));
+    let said = refusal(&["--store", store]);
+    let (_, advice) = said.split_once("to go on with them: ").expect(&said);
+    let advice = advice.replace("/var/lib/", &format!("{}/lib/", disk(&link.spaces[0]).display()));
+    assert!(Command::new("sh").args(["-c", &advice]).status().expect("sh runs").success());
+    let one = head.start(UP);
+    assert_eq!(one.dunix(&["run", "--", "cat", "/srv/note"]), "kept\n");
+    let listed = one.dunix(&["run", "--", "ls", "-A", &format!("{store}/stored.files")]);
+    assert_eq!(listed, "", "programs do not see the store");
+    other.start(STANDS_BY).end();
+    one.end();
+
+    assert!(refusal(&[]).contains(&format!("say --store {store}")));
+    assert!(
+        refusal(&["--store", keys.directory.to_str().expect("plain")]).contains("is that mounted?")
+    );
+    let strangers = Keys::new_in(keys.directory.join("strangers"), "stored", 1);
+    let mut stranger = Head { file: strangers.file(1), ..other }.start_with(&["--store", store]);
+    stranger.wait_until_says("has the files of another fabric");
+}
+
+/// A CephFS with two clients, `one` and `other`, in namespaces that end when this is dropped.
+struct Ceph(Child);
+
+impl Ceph {
+    fn start(folder: &Path) -> Ceph {
+        let script = include_str!("../../../../proof/conformance/tests/programs/ceph.sh");
+        let mut holder = Command::new("unshare");
+        holder.args([
+            "--mount",
+            "--net",
+            "--pid",
+            "--kill-child",
+            "timeout",
+            "900",
+            "sh",
+            "-c",
+            script,
+        ]);
+        holder.current_dir(folder).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut ceph = Ceph(holder.spawn().expect("unshare starts"));
+        assert_eq!(line_of(ceph.0.stdout.as_mut()), "up\n");
+        ceph
+    }
+
+    /// The host's process that serves the mount `one`.
+    fn first_client(&self) -> Pid {
+        let mut find = Command::new("pgrep");
+        find.args([
+            "--ns",
+            &self.0.id().to_string(),
+            "--nslist",
+            "net",
+            "--full",
+            "^ceph-fuse one",
+        ]);
+        let found = String::from_utf8_lossy_owned(find.output().expect("pgrep runs").stdout);
+        Pid::from_raw(found.trim().parse().expect(&found)).expect("a process")
+    }
+}
+
+impl Drop for Ceph {
+    /// The end of its input ends it.
+    fn drop(&mut self) {
+        let _ = self.0.wait();
+    }
+}
+
+/// The first machine's client of CephFS stands still until that has given it up, and so does its node if it `hangs`; then they go on.
+fn outlive_a_client_of_ceph(fabric: &str, hangs: bool) {
+    let link = Link::new(4);
+    let keys = Keys::new(fabric, 3);
+    let ceph = Ceph::start(&keys.directory);
+    let mut heads = Head::both(&link, &keys);
+    for (head, mount) in heads.iter_mut().zip(["one", "other"]) {
+        (head.store, head.mounts_of) = (keys.directory.join(mount), ceph.0.id().to_string());
+    }
+    let (one, mut standby) = (heads[0].start(UP), heads[1].start(STANDS_BY));
+    let [two, three] = [2, 3].map(|node| up(&link, &keys, node));
+    let log = begin_log(&two, "");
+    let programs = [begin_work(&two, "--local", "one"), begin_work(&three, "--local", "two")];
+    let mark = "4711.17";
+    let script = "trap '' HUP; echo begun; while :; do :; done";
+    let mut run = two.command(&["run", "--node", "n1", "--", "sh", "-c", script, mark]);
+    let mut run = run.stdout(Stdio::piped()).spawn().expect("nsenter runs");
+    assert_eq!(first_line(&mut run), "begun\n");
+    let program = one.process(mark).expect("it runs there");
+    // Many files in one sync.
+    let unpack = "mkdir /srv/many && cd /srv/many && for i in $(seq 300); do echo $i > $i; done";
+    three.dunix(&["run", "--local", "--", "sh", "-c", unpack]);
+    await_round(&two);
+
+    let (client, since) = (ceph.first_client(), Instant::now());
+    if hangs {
+        one.signal_daemon(Signal::STOP);
+    }
+    kill_process(client, Signal::STOP).expect("alive");
+    assert_eq!(run.wait().expect("wait").code(), Some(128 + 9));
+    wait_until("it computes no more", || {
+        one.process(mark).is_none() || !crate::lease::computes(program)
+    });
+    standby.wait_until_says(UP);
+    println!("the other machine is up after {:?}", since.elapsed());
+    check_log([&standby, &two, &three]);
+
+    kill_process(client, Signal::CONT).expect("alive");
+    if hangs {
+        one.signal_daemon(Signal::CONT);
+    }
+    let (status, said) = one.wait_until_ended();
+    assert!(status == Some(125) && said.contains("mount that again"), "{status:?}: {said}");
+    check_log([&standby, &two, &three]);
+    assert!(lists(&["n1", "n2", "n3"])(&standby.dunix(&["nodes", "--json"])));
+    let many = "cd /srv/many && test \"$(cat $(seq 300))\" = \"$(seq 300)\" && touch /srv/enough";
+    standby.dunix(&["run", "--local", "--", "sh", "-c", many]);
+    programs.into_iter().for_each(end_work);
+    end_log(&standby, log);
+    standby.dunix(&["volume", "fsck", "--data"]);
+    [two, three, standby].into_iter().for_each(Machine::end);
+}
+
+#[test]
+#[ignore = "needs Ceph, and waits a minute for it: part of `cargo xtask test --full`"]
+fn the_first_machine_may_lose_its_way_to_cephfs() {
+    outlive_a_client_of_ceph("ceph-lost", false);
+}
+
+#[test]
+#[ignore = "needs Ceph, and waits a minute for it: part of `cargo xtask test --full`"]
+fn the_first_machine_may_hang_until_cephfs_gives_it_up() {
+    outlive_a_client_of_ceph("ceph-hangs", true);
+}

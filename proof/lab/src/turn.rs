@@ -1,0 +1,83 @@
+//! Machines that share a store take turns at being the fabric's first node.
+//!
+//! ```text
+//! <store>/<fabric>.files/turn         locked by `dunix node`, through all lives of its daemon; has the name of its machine
+//!                        tree/lock    locked by the daemon, which writes to it as long as it lives
+//! ```
+//! The locks are the file system's (flock(2)), and so is the judgement that a machine which has them is dead.
+
+use crate::config::NodeConfig;
+use crate::error::LabError;
+use crate::{kept, machine};
+use std::fs::{self, File, TryLockError};
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
+
+/// The daemon's lock, in the directory of the tree.
+pub const TREE_LOCK: &str = "lock";
+
+/// The lock that says which machine has the first node. It is given up when this is dropped.
+#[derive(Debug)]
+pub struct Turn {
+    directory: PathBuf,
+    file: File,
+    machine: String,
+}
+
+/// Who has a [`Turn`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Holder {
+    ThisMachine,
+    /// Its name, which is empty for a moment at first.
+    Other(String),
+}
+
+impl Turn {
+    /// Opens that of a node's fabric in a store, without taking it.
+    ///
+    /// # Errors
+    /// The store is not the fabric's, or is not there; the node's port is taken; the host's.
+    pub fn open(node: &NodeConfig, store: &str) -> Result<Turn, LabError> {
+        if let Some(port) = node.port {
+            // Now, and not when it is needed.
+            let step = format!("listen on port {port} of this machine (see --port)");
+            machine::listen(port).map_err(LabError::step(step))?;
+        }
+        let directory = kept::stored(node, store)?;
+        let path = directory.join("turn");
+        let file = File::options().read(true).write(true).create(true).truncate(false).open(&path);
+        let file = file.map_err(LabError::state(path))?;
+        Ok(Turn { directory, file, machine: node.machine.clone() })
+    }
+
+    /// Takes it if it is free, or makes sure that it is still this machine's. Blocks for as long as the file system finds out.
+    ///
+    /// # Errors
+    /// The file system's, as when it has shut this machine out.
+    pub fn try_take(&self) -> Result<Holder, LabError> {
+        self.try_lock().map_err(|error| {
+            let store = self.directory.display();
+            LabError::Config(format!(
+                "{store}: {error}; if its file system has given up this machine, mount that again"
+            ))
+        })
+    }
+
+    fn try_lock(&self) -> io::Result<Holder> {
+        match self.file.try_lock() {
+            Ok(()) => {
+                self.file.write_all_at(self.machine.as_bytes(), 0)?;
+                self.file.set_len(self.machine.len() as u64)?;
+                Ok(Holder::ThisMachine)
+            }
+            Err(TryLockError::WouldBlock) => {
+                // CephFS gives up a silent client five times sooner if somebody asks about what that writes.
+                let _ = fs::metadata(self.directory.join("tree").join(TREE_LOCK));
+                let name = fs::read(self.directory.join("turn"))?;
+                Ok(Holder::Other(name.escape_ascii().to_string()))
+            }
+            Err(TryLockError::Error(error)) => Err(error),
+        }
+    }
+}
