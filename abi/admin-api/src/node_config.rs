@@ -72,7 +72,7 @@ pub struct NodeConfig {
     pub authority: NodeId,
     /// Where the tree comes from.
     pub root: Root,
-    /// The authority answers nothing before its disk has it, and the others outlast a loss of its power.
+    /// The authority tells other nodes nothing before its disk has it, and the others outlast a loss of its power.
     #[serde(default)]
     pub durable: bool,
     /// A folder that several machines have, in which the authority keeps its files: its next life may be on another of them.

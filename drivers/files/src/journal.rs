@@ -98,6 +98,9 @@ struct State {
     successors: Vec<Ino>,
     /// A sync has taken those so far.
     is_syncing: bool,
+    /// The tree's next number, as of the last records, and of the last that a sync has taken.
+    next: Ino,
+    next_at_sync: Ino,
 }
 
 impl Journal {
@@ -195,9 +198,10 @@ impl Journal {
         if has_room { Ok(()) } else { Err(Errno::ENOSPC) }
     }
 
-    /// Writes records that belong together. Called in the order of the changes.
-    pub(crate) fn append(&self, records: &[Record]) {
+    /// Writes records that belong together, after which the tree's `next` number is this. Called in the order of the changes.
+    pub(crate) fn append(&self, records: &[Record], next: Ino) {
         let mut state = self.lock();
+        state.next = next;
         let mut entry = encode(state.mark, records);
         // Who only looks is not refused, and must not use up the room of removals.
         if records.iter().any(is_listing) && !state.make_room(entry.len() as u64 + REQUEST_BYTES) {
@@ -246,7 +250,7 @@ impl Journal {
         let (end, condemned) = (state.end(), state.condemned.len());
         let is_synced = state.synced == end;
         let successors = std::mem::take(&mut state.successors);
-        state.is_syncing = !is_synced;
+        (state.is_syncing, state.next_at_sync) = (!is_synced, state.next);
         drop(state);
         sync_data(&successors);
         let synced = if is_synced { Ok(()) } else { self.sync_up_to(end) };
@@ -273,6 +277,12 @@ impl Journal {
     pub(crate) fn is_ahead_of_disk(&self) -> bool {
         let state = self.lock();
         state.synced < state.end() || state.failure.is_some()
+    }
+
+    /// Whether a change of a file's data could outlast records from before it: those are not on disk, and one that leads to the file may be.
+    pub(crate) fn is_overtaken_by(&self, ino: Ino) -> bool {
+        let state = self.lock();
+        state.synced < state.end() && ino < state.next_at_sync
     }
 
     /// Whether it should be [begun anew](Journal::begin_anew).
@@ -404,6 +414,8 @@ impl State {
             condemned: Vec::new(),
             successors: Vec::new(),
             is_syncing: false,
+            next: Ino(u64::MAX),
+            next_at_sync: Ino(u64::MAX),
         };
         // On a full disk that of the journal before, so that somebody can make more.
         if state.reserve(length + 2 * REMOVAL_BYTES) {
@@ -457,7 +469,7 @@ mod tests {
     fn a_successor_is_too_late_for_a_sync_that_is_under_way() {
         let directory = tempfile::tempdir().unwrap();
         let journal = Journal::begin(directory.path(), Writing::AtOnce, std::iter::empty).unwrap();
-        journal.append(&[Record::Gone(Ino(7))]);
+        journal.append(&[Record::Gone(Ino(7))], Ino::ROOT);
         journal.sync(|_| assert!(!journal.try_note_successor(Ino(8)))).unwrap();
         assert!(journal.try_note_successor(Ino(8)));
     }
@@ -471,10 +483,10 @@ mod tests {
             Journal::scan(directory.path(), |_| records += 1).unwrap();
             records
         };
-        journal.append(&[Record::Gone(Ino(7))]);
+        journal.append(&[Record::Gone(Ino(7))], Ino::ROOT);
         let sync_data = |_: &[Ino]| {
             assert_eq!(written(), 0);
-            journal.append(&[Record::Gone(Ino(8))]);
+            journal.append(&[Record::Gone(Ino(8))], Ino::ROOT);
         };
         journal.sync(sync_data).unwrap();
         assert_eq!((written(), journal.is_ahead_of_disk()), (1, true));
@@ -490,7 +502,9 @@ mod tests {
         };
         let forged = encode(begin(&other).unwrap().lock().mark, &[Record::Gone(Ino(7))]);
         let name = [forged, vec![0; 8]].concat();
-        begin(&directory).unwrap().append(&[Record::Name { dir: Ino::ROOT, name, ino: None }]);
+        begin(&directory)
+            .unwrap()
+            .append(&[Record::Name { dir: Ino::ROOT, name, ino: None }], Ino::ROOT);
         let bytes = fs::read(path(directory.path())).unwrap();
         fs::write(path(directory.path()), &bytes[..bytes.len() - 1]).unwrap();
         let scan = Journal::scan(directory.path(), |record| panic!("{record:?}")).unwrap();

@@ -371,7 +371,7 @@ impl Files {
             }
             Ok((FileCall::Straight(read), _)) => self.answer_straight(from, read, in_time(reply)),
             Ok((FileCall::Claim(file), _)) => {
-                self.have_done(move |authority| authority.claim(from, file), to_peer(reply));
+                self.have_done(from, move |authority| authority.claim(from, file), to_peer(reply));
             }
             Ok((FileCall::ClaimDirectory(offer), _)) => {
                 let answer = self.clone().hand_over(from, offer);
@@ -381,7 +381,11 @@ impl Files {
                 self.prefetch(from, guesses, in_time(reply));
             }
             Ok((FileCall::Quotas(change), _)) => {
-                self.have_done(move |authority| authority.quotas.answer(change), to_peer(reply));
+                self.have_done(
+                    from,
+                    move |authority| authority.quotas.answer(change),
+                    to_peer(reply),
+                );
             }
             call => {
                 return self
@@ -624,15 +628,18 @@ impl Files {
     }
 
     /// Returns what ends when the authority has all that was written here so far, or after [`RECALL_DEADLINE`]; `None`: it has, or has left
-    /// changes unanswered for `silence_max` already.
+    /// changes unanswered for `silence_max` already. On the node of a durable tree: when its disk has, or after [`SYNC_DEADLINE`].
     #[must_use]
     pub fn flush(&self, silence_max: Duration) -> Option<impl Future<Output = ()> + Send + use<>> {
-        let mount = self.mounted().filter(|mount| mount.delegated().untold().is_some())?;
-        if mount.delegated().is_unanswered_for(silence_max) {
-            return None;
-        }
-        let told = self.0.runtime.spawn(async move { mount.tell_changes().await });
-        Some(async move { drop(tokio::time::timeout(RECALL_DEADLINE, told).await) })
+        let synced = self.flush_to_disk().map(|synced| (synced, SYNC_DEADLINE));
+        let (flushed, deadline) = synced.or_else(|| {
+            let mount = self.mounted().filter(|mount| mount.delegated().untold().is_some())?;
+            if mount.delegated().is_unanswered_for(silence_max) {
+                return None;
+            }
+            Some((self.0.runtime.spawn(async move { mount.tell_changes().await }), RECALL_DEADLINE))
+        })?;
+        Some(async move { drop(tokio::time::timeout(deadline, flushed).await) })
     }
 
     /// Waits until all that was written here so far is on the authority's disk (syncfs(2)).

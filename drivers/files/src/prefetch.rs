@@ -51,7 +51,7 @@ impl Files {
             let outcome = Outcome { at_once: true, ..Outcome::of(FileReply::Done) };
             Fetch { files: &files, authority, from, outcome, header_bytes: 0 }.all(guesses)
         };
-        self.have_done(work, done);
+        self.have_done(from, work, done);
     }
 }
 

@@ -7,7 +7,7 @@
 //! Invariant: the threads of the mesh answer only what memory has.
 
 use crate::{
-    Authority, Files, RECALL_DEADLINE,
+    Files, RECALL_DEADLINE,
     authority::{Again, Done, Effort, Outcome, Served},
     faults, host,
     mapped::{Closed, filled_by, outgrown_ends},
@@ -60,7 +60,7 @@ impl Files {
         if only_reads(request)
             && let Ok(outcome) = authority.answer(*from, request, payload, Effort::Prompt)
         {
-            return self.conclude(outcome, done);
+            return self.conclude(*from, outcome, done);
         }
         self.ask_patiently(question, done);
     }
@@ -146,7 +146,7 @@ impl Files {
                     self.cede_new_file(from, &request, &mut outcome);
                 }
                 outcome.answer.drop_pages = fleeting.or(outcome.answer.drop_pages);
-                self.open_and_conclude(closed, ends, outcome, move |answer, payload| {
+                self.open_and_conclude((closed, ends), from, outcome, move |answer, payload| {
                     drop(news);
                     done(answer, payload);
                 });
@@ -194,7 +194,7 @@ impl Files {
             let Some(told) = files.redo(from, once, &changes, &mut payload) else {
                 return tracing::warn!(%from, "malformed changes of files");
             };
-            let Some(request) = then else { return files.conclude(told, done) };
+            let Some(request) = then else { return files.conclude(from, told, done) };
             let number = once.number.saturating_add(changes.len() as u64);
             let once = is_made_once(&request).then_some(Once { number, ..once });
             let question = Question { from, once, request, payload };
@@ -202,7 +202,7 @@ impl Files {
                 return files.ask_now(Closed::default(), question, done);
             }
             let next = files.clone();
-            files.conclude(told, move |_, _| next.ask_authority(question, done));
+            files.conclude(from, told, move |_, _| next.ask_authority(question, done));
         });
     }
 
@@ -263,13 +263,14 @@ impl Files {
     /// Has the authority do something that may block.
     pub(crate) fn have_done(
         &self,
+        asker: NodeId,
         work: impl FnOnce(&Served) -> Outcome + Send + 'static,
         done: impl FnOnce(FileAnswer, Vec<u8>) + Send + 'static,
     ) {
         let files = self.clone();
         self.at_store(move || {
             if let Some(authority) = &files.0.authority {
-                files.conclude(work(authority), done);
+                files.conclude(asker, work(authority), done);
             }
         });
     }
@@ -285,30 +286,31 @@ impl Files {
     /// As [`Files::conclude`], when those who map a file know its [end](outgrown_ends). It stays closed until then.
     fn open_and_conclude(
         &self,
-        closed: Closed,
-        ends: Vec<(NodeId, Recall)>,
+        (closed, ends): (Closed, Vec<(NodeId, Recall)>),
+        asker: NodeId,
         outcome: Outcome,
         done: impl FnOnce(FileAnswer, Vec<u8>) + Send + 'static,
     ) {
         if ends.is_empty() {
             drop(closed);
-            return self.conclude(outcome, done);
+            return self.conclude(asker, outcome, done);
         }
         let files = self.clone();
         self.0.runtime.spawn(async move {
             files.recall(ends).await;
             drop(closed);
-            files.conclude(outcome, done);
+            files.conclude(asker, outcome, done);
         });
     }
 
     /// Gives an answer after the sync and the recalls that it depends on.
     pub(crate) fn conclude(
         &self,
+        asker: NodeId,
         outcome: Outcome,
         done: impl FnOnce(FileAnswer, Vec<u8>) + Send + 'static,
     ) {
-        if !self.tree().is_some_and(Authority::is_ahead_of_disk) {
+        if !self.must_await_disk(asker) {
             return self.answer_after_recalls(outcome, done);
         }
         let files = self.clone();

@@ -120,10 +120,10 @@ pub struct NodePlaceArgs {
     /// see everything all the same.
     #[arg(long, value_name = "LEVEL[,FEATURE...]")]
     pub baseline: Option<Baseline>,
-    /// n1 only: have each change of a file on disk before it counts, so that programs of other nodes outlast a loss of this machine's power
+    /// n1 only: have each change of a file on disk before another node sees it, so that their programs outlast a loss of this machine's power
     ///
     /// They stand still until n1 is back, for half an hour at most; so do those of nodes that are cut off from it, which end when they reach it
-    /// again. Changes wait for the disk, as on NFS with `sync`: for one that syncs quickly, or for long jobs that write little. It does not
+    /// again. Their changes of files that several nodes use wait for the disk, as on NFS with `sync`. It does not
     /// hold for volumes. Other nodes ignore it, so that all can have the same options.
     #[arg(long)]
     pub durable: bool,

@@ -3,7 +3,7 @@
 //! The first one falls silent then. If its tree is durable the others wait for it: they go on if it had lost power, and end if it was only cut off.
 
 use crate::first_node::{begin_log, begin_work, check_log, end_log, end_work};
-use crate::rig::{Keys, Link, Machine, can_freeze};
+use crate::rig::{DUNIX, Keys, Link, Machine, can_freeze};
 use crate::{UP, first_line, start_with, up};
 use dunix_scenarios::amount;
 use rustix::{fs::FallocateFlags, process::Signal};
@@ -97,7 +97,7 @@ fn others_work_on_though_the_first_machine_loses_power() {
     [two, three, one].into_iter().for_each(Machine::end);
 }
 
-/// With the first node's own programs, too, and unlike what its machine has written beside the fabric.
+/// With the first node's own programs, too, once they have ended; and unlike what its machine has written beside the fabric.
 #[test]
 fn what_was_answered_outlasts_a_loss_of_power() {
     let Some(link) = Link::with_disks(1, 1) else { return };
@@ -114,6 +114,32 @@ fn what_was_answered_outlasts_a_loss_of_power() {
     assert_eq!(one.dunix(&show), written);
     assert_eq!(std::fs::read(one.path("var/lib/beside")).unwrap_or_default(), b"");
     one.end();
+}
+
+/// They do not wait for the disk. Records that it lacks end with the daemon, so a crash takes as much as a loss of power.
+#[test]
+fn programs_of_a_durable_first_node_lose_no_more_than_their_last_changes() {
+    let link = Link::new(2);
+    let keys = Keys::new("ahead", 2);
+    let (mut one, two) = (first_up(&link, &keys), up(&link, &keys, 2));
+    let in_order =
+        "while :; do n=$((n + 1)); : > $n; echo $n >> log; test $n = 50 && echo begun; done";
+    let of_children = "for n in $(seq 100); do
+        $0 run --node n1 -- sh -c \": > $n\" && made=\"$made $n\"; test $n = 50 && echo begun; done; echo $made > log";
+    for (node, script) in [("n1", in_order), ("n2", of_children)] {
+        let script = format!("mkdir /srv/{node}; cd /srv/{node}; {script}");
+        let mut run = two.command(&["run", "--node", node, "-e", "DUNIX_PLACE=local", "--"]);
+        run.args(["sh", "-c", &script, DUNIX]).stdin(Stdio::null()).stdout(Stdio::piped());
+        let mut program = run.spawn().expect("nsenter runs");
+        assert_eq!(first_line(&mut program), "begun\n");
+        one.kill_daemon();
+        one.wait_until_says("it comes back");
+        one.wait_until_says(UP);
+        program.wait().expect("wait");
+        let check = format!("cd /srv/{node}; test $(wc -w < log) -ge 50 && ls $(cat log)");
+        two.dunix(&["run", "--local", "--", "sh", "-c", &check]);
+    }
+    [two, one].into_iter().for_each(Machine::end);
 }
 
 #[test]

@@ -15,6 +15,9 @@ impl Ask<'_> {
     }
 
     pub(super) fn setattr(self, ino: Ino, set: SetAttr, by: &By) -> Verdict {
+        if set.atime.or(set.mtime).is_some() {
+            self.keep_order(ino)?;
+        }
         if let Some(size) = set.size {
             let before = self.unnumbered().with_state(|state| state.tree.attr(ino))?;
             self.unnumbered().resize(&before, size)?;

@@ -283,6 +283,7 @@ impl<'a> Ask<'a> {
 
     /// Returns the file that a change of data goes to, an object from now on, and what is held until that is made.
     fn writer(self, ino: Ino, keep: Keep) -> Result<(Arc<File>, Option<Changing<'a>>), Fail> {
+        self.keep_order(ino)?;
         let body = self.body(ino)?;
         let copies = !self.is_object(ino)?;
         if copies {

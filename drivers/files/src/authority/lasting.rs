@@ -140,7 +140,7 @@ impl Authority {
             let mut records = state.tree.take_records();
             records.extend(answered);
             if !records.is_empty() {
-                journal.append(&records);
+                journal.append(&records, Ino(state.tree.next_number()));
             }
         }
     }

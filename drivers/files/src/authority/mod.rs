@@ -105,7 +105,7 @@ pub enum Durability {
     Never,
     /// When it is synced, as on any file system. What was answered outlives this process.
     OnSync,
-    /// When it is answered, or any answer shows it. For the tree only.
+    /// When an answer to another node shows it, and else within a moment. For the tree only.
     OnAnswer,
 }
 

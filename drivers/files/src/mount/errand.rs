@@ -102,7 +102,7 @@ impl Errand {
         match quick {
             Some(Ok(outcome)) => {
                 let done = ending(visit, move |answer, data| self.finish(answer, &data));
-                files.conclude(outcome, done);
+                files.conclude(me, outcome, done);
             }
             _ => {
                 let payload = Bytes::copy_from_slice(payload);
