@@ -101,10 +101,19 @@ impl Objects {
 
     /// Returns an object's attributes, if there is one.
     pub(crate) fn stat(&self, ino: Ino) -> Option<Stat> {
+        self.try_stat(ino).ok()
+    }
+
+    /// Whether the host says neither what an object is like, nor that there is none.
+    pub(crate) fn is_unreadable(&self, ino: Ino) -> bool {
+        self.try_stat(ino).is_err_and(|errno| errno != rustix::io::Errno::NOENT)
+    }
+
+    fn try_stat(&self, ino: Ino) -> rustix::io::Result<Stat> {
         if !self.made().contains(&ino) {
-            return None;
+            return Err(rustix::io::Errno::NOENT);
         }
-        rustix::fs::statat(&self.root, name(ino), AtFlags::SYMLINK_NOFOLLOW).ok()
+        rustix::fs::statat(&self.root, name(ino), AtFlags::SYMLINK_NOFOLLOW)
     }
 
     /// Sets those times of an object that are given, if there is one. Needs no descriptor.

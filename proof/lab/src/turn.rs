@@ -3,6 +3,7 @@
 //! ```text
 //! <store>/<fabric>.files/turn         locked by `dunix node`, through all lives of its daemon; has the name of its machine
 //!                        tree/lock    locked by the daemon, which writes to it as long as it lives
+//!                        tree/standby    has a shared lock of each machine that stands by, for the daemon to see
 //! ```
 //! The locks are the file system's (flock(2)), and so is the judgement that a machine which has them is dead.
 
@@ -16,6 +17,8 @@ use std::path::PathBuf;
 
 /// The daemon's lock, in the directory of the tree.
 pub const TREE_LOCK: &str = "lock";
+/// That of the machines that stand by, there too.
+pub const STANDBY_LOCK: &str = "standby";
 
 /// The lock that says which machine has the first node. It is given up when this is dropped.
 #[derive(Debug)]
@@ -23,6 +26,8 @@ pub struct Turn {
     directory: PathBuf,
     file: File,
     machine: String,
+    /// Locked while this machine stands by.
+    standby: Option<File>,
 }
 
 /// Who has a [`Turn`].
@@ -48,14 +53,14 @@ impl Turn {
         let path = directory.join("turn");
         let file = File::options().read(true).write(true).create(true).truncate(false).open(&path);
         let file = file.map_err(LabError::state(path))?;
-        Ok(Turn { directory, file, machine: node.machine.clone() })
+        Ok(Turn { directory, file, machine: node.machine.clone(), standby: None })
     }
 
     /// Takes it if it is free, or makes sure that it is still this machine's. Blocks for as long as the file system finds out.
     ///
     /// # Errors
     /// The file system's, as when it has shut this machine out.
-    pub fn try_take(&self) -> Result<Holder, LabError> {
+    pub fn try_take(&mut self) -> Result<Holder, LabError> {
         self.try_lock().map_err(|error| {
             let store = self.directory.display();
             LabError::Config(format!(
@@ -64,16 +69,25 @@ impl Turn {
         })
     }
 
-    fn try_lock(&self) -> io::Result<Holder> {
+    fn try_lock(&mut self) -> io::Result<Holder> {
         match self.file.try_lock() {
             Ok(()) => {
+                self.standby = None;
                 self.file.write_all_at(self.machine.as_bytes(), 0)?;
                 self.file.set_len(self.machine.len() as u64)?;
                 Ok(Holder::ThisMachine)
             }
             Err(TryLockError::WouldBlock) => {
+                let tree = self.directory.join("tree");
+                // The daemon makes it, and may be looking at it just now.
+                let lock = || {
+                    File::open(tree.join(STANDBY_LOCK))
+                        .ok()
+                        .filter(|it| it.try_lock_shared().is_ok())
+                };
+                self.standby = self.standby.take().or_else(lock);
                 // CephFS gives up a silent client five times sooner if somebody asks about what that writes.
-                let _ = fs::metadata(self.directory.join("tree").join(TREE_LOCK));
+                let _ = fs::metadata(tree.join(TREE_LOCK));
                 let name = fs::read(self.directory.join("turn"))?;
                 Ok(Holder::Other(name.escape_ascii().to_string()))
             }

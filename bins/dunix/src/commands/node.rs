@@ -19,10 +19,10 @@ use sd_notify::NotifyState;
 use std::collections::BTreeSet;
 use std::io::IsTerminal;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::ops::ControlFlow;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// The port of machines whose nodes are not on one link.
@@ -84,8 +84,7 @@ pub(super) fn be_node(file: &Path, args: &NodePlaceArgs) -> Result<u8, LabError>
         let kept = node.store.clone().map_or_else(|| files_directory(&fabric), PathBuf::from);
         up += &format!("\nthe fabric's files are kept in {}", kept.display());
     }
-    let turn = node.store.as_deref().map(|store| Turn::open(&node, store).map(Arc::new));
-    let turn = turn.transpose()?;
+    let mut turn = node.store.as_deref().map(|store| Turn::open(&node, store)).transpose()?;
     let mut config = LabConfig::of_member(Member { node, interface: args.interface.clone() });
     (config.cpus_per_node, config.memory_per_node) = (args.cpus, args.memory);
     config.outside = args.outside;
@@ -95,10 +94,10 @@ pub(super) fn be_node(file: &Path, args: &NodePlaceArgs) -> Result<u8, LabError>
         args.device.iter().map(|path| Grant { node: None, path: path.clone() }).collect();
     let (mut early_crashes, mut failed_starts) = (0, 0);
     loop {
-        if let Some(turn) = &turn
-            && let Some(status) = standby::await_turn(turn, &name)?
-        {
-            return Ok(status);
+        match turn.take().map(|turn| standby::await_turn(turn, &name)).transpose()? {
+            Some(ControlFlow::Break(status)) => return Ok(status),
+            Some(ControlFlow::Continue(taken)) => turn = Some(taken),
+            None => {}
         }
         let started = Instant::now();
         let ended = run_until_ended(&config, args.group, &up);

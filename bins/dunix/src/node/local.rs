@@ -3,6 +3,7 @@
 use super::{
     metrics::{self, Counts},
     overview::Local,
+    tenure::Tenure,
 };
 use dunix_admin_api::{
     DescriptorInfo, Event, EventKind, ExitStatus, Explanation, FRAME_BYTES_MAX, LIST_ITEMS_MAX,
@@ -38,6 +39,8 @@ pub(super) struct ThisNode {
     /// `None`: the kernel serves the tree.
     tree: Option<Files>,
     volumes: Volumes,
+    /// Of a founder with a store.
+    tenure: Option<Tenure>,
 }
 
 impl ThisNode {
@@ -50,7 +53,11 @@ impl ThisNode {
         tree: Option<Files>,
         volumes: Volumes,
     ) -> ThisNode {
-        ThisNode { config, mesh, load, processes, names, tree, volumes }
+        ThisNode { config, mesh, load, processes, names, tree, volumes, tenure: None }
+    }
+
+    pub(super) fn with_tenure(self, tenure: Option<Tenure>) -> ThisNode {
+        ThisNode { tenure, ..self }
     }
 
     fn traffic(&self) -> Traffic {
@@ -182,6 +189,7 @@ impl Local for ThisNode {
             traffic: self.mesh.traffic(),
             tree_requests: self.tree.as_ref().map(Files::requests).unwrap_or_default(),
             volume_requests: volumes.map(|(volume, files)| (volume, files.requests())).collect(),
+            has_standby: self.tenure.as_ref().map(Tenure::has_standby),
         };
         metrics::in_text(&self.node(), &counts)
     }

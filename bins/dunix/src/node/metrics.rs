@@ -27,6 +27,8 @@ pub(super) struct Counts {
     pub(super) tree_requests: Requests,
     /// The same of each volume, since it was mounted.
     pub(super) volume_requests: Vec<(VolumeId, Requests)>,
+    /// `None`: it is no founder with a store.
+    pub(super) has_standby: Option<bool>,
 }
 
 /// Writes down what is known.
@@ -46,6 +48,10 @@ pub(super) fn in_text(node: &NodeInfo, counts: &Counts) -> String {
     });
     let help = "Requests of the kernel to the server of a volume, by its number";
     registry.register("volume_requests", help, counters(requests));
+    if let Some(has_standby) = counts.has_standby {
+        let help = "1 if another machine stands by to take this node's place";
+        registry.register("standby", help, gauge(has_standby.into()));
+    }
     let mut text = String::new();
     // Writing to a string cannot fail.
     let _ = encode(&mut text, &registry);
@@ -53,11 +59,6 @@ pub(super) fn in_text(node: &NodeInfo, counts: &Counts) -> String {
 }
 
 fn register_node(registry: &mut Registry, node: &NodeInfo) {
-    let gauge = |value: u64| {
-        let gauge = Gauge::<u64, AtomicU64>::default();
-        gauge.set(value);
-        gauge
-    };
     let fraction = |milli: u32| {
         let gauge = Fraction::default();
         gauge.set(f64::from(milli) / 1000.0);
@@ -129,6 +130,12 @@ fn register_traffic(registry: &mut Registry, peers: &[PeerTraffic]) {
     registry.register_with_unit("stream", help, bytes, stream_bytes);
     let help = "Last measured round trip to a peer";
     registry.register_with_unit("round_trip", help, Unit::Seconds, round_trips);
+}
+
+fn gauge(value: u64) -> Gauge<u64, AtomicU64> {
+    let gauge = Gauge::default();
+    gauge.set(value);
+    gauge
 }
 
 fn counter(count: u64) -> Counter {

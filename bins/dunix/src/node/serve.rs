@@ -11,7 +11,7 @@ use super::{
     place::ByLoad,
     resolver,
     rest::{self, Diary, Founder, Known, Parts},
-    tenure,
+    tenure::Tenure,
     terminals::NodeTerminals,
     tree,
     volumes::{GuestMounts, among_guests, viewpoint},
@@ -181,9 +181,8 @@ async fn serve_node(start: Start) -> Result<End> {
     // What outlives the fabric.
     let store = (config.admits && config.node == config.authority)
         .then(|| Arc::new(Directory::new(tree::UPPER)) as Arc<dyn Store>);
-    if config.store.is_some() {
-        tenure::begin().context("the lock of the store")?;
-    }
+    let tenure = config.store.as_ref().map(|_| Tenure::begin());
+    let tenure = tenure.transpose().context("the lock of the store")?;
     if config.durable {
         // Before that is promised: an earlier life may have left something to the kernel.
         tree::sync().context("the tree's disk")?;
@@ -330,7 +329,8 @@ async fn serve_node(start: Start) -> Result<End> {
         names.clone(),
         tree.clone(),
         volumes.clone(),
-    );
+    )
+    .with_tenure(tenure);
     let overview = Overview::start(mesh.clone(), config.nodes, Arc::new(local), processes.clone());
     let admits = config.admits;
     let volumes = (tree.clone(), volumes, mounts, machine);

@@ -4,13 +4,17 @@
 //! other nodes wait for its next life then, instead of for a store that it does not reach, and its own programs do not run beside their successors.
 
 use super::{EXIT_CUT_OFF, tree::UPPER};
-use dunix_lab::TREE_LOCK;
+use dunix_lab::{STANDBY_LOCK, TREE_LOCK};
 use std::{
     fs::{File, TryLockError},
     io::{self, ErrorKind},
     os::unix::fs::FileExt,
     path::Path,
-    sync::mpsc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+        mpsc,
+    },
     thread,
     time::{Duration, Instant},
 };
@@ -22,32 +26,64 @@ const BEAT_EVERY: Duration = Duration::from_secs(1);
 /// How long the store may be silent. CephFS gives a client 20 s at the least, and calls of other nodes fail after 30.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
 
-/// Takes the lock for the rest of this process's life, and ends that when the store fails or falls silent.
-pub(super) fn begin() -> io::Result<()> {
-    let lock = take_lock()?;
-    let (beats, heard) = mpsc::sync_channel(0);
-    thread::Builder::new().name("store-beat".into()).spawn(move || {
-        while beats.send(beat(&lock)).is_ok() {
-            thread::sleep(BEAT_EVERY);
-        }
-    })?;
-    thread::Builder::new().name("store-watch".into()).spawn(move || {
-        let next = || heard.recv_timeout(SILENCE_MAX).unwrap_or(Err(ErrorKind::TimedOut.into()));
-        let error = loop {
-            if let Err(error) = next() {
-                break error;
+/// What a founder knows of the other machines that have its store.
+#[derive(Clone, Default)]
+pub(super) struct Tenure {
+    has_standby: Arc<AtomicBool>,
+}
+
+impl Tenure {
+    /// Takes the lock for the rest of this process's life, and ends that when the store fails or falls silent.
+    pub(super) fn begin() -> io::Result<Tenure> {
+        let (lock, standby, tenure) = (take_lock()?, open(STANDBY_LOCK)?, Tenure::default());
+        let (beater, (beats, heard)) = (tenure.clone(), mpsc::sync_channel(0));
+        thread::Builder::new().name("store-beat".into()).spawn(move || {
+            while beats.send(beat(&lock).and_then(|()| beater.look_at(&standby))).is_ok() {
+                thread::sleep(BEAT_EVERY);
+            }
+        })?;
+        thread::Builder::new().name("store-watch".into()).spawn(move || watch(&heard))?;
+        Ok(tenure)
+    }
+
+    /// Whether another machine stands by, as far as the file system knows that to live.
+    pub(super) fn has_standby(&self) -> bool {
+        self.has_standby.load(Ordering::Relaxed)
+    }
+
+    fn look_at(&self, standby: &File) -> io::Result<()> {
+        let is_locked = match standby.try_lock() {
+            Err(TryLockError::WouldBlock) => true,
+            taken => {
+                taken.map_err(io::Error::from).and_then(|()| standby.unlock()).map(|()| false)?
             }
         };
-        tracing::error!(%error, "the store does not answer; another machine may take this one's place");
-        std::process::exit(EXIT_CUT_OFF.into());
-    })?;
-    Ok(())
+        match (self.has_standby.swap(is_locked, Ordering::Relaxed), is_locked) {
+            (false, true) => tracing::info!("another machine stands by"),
+            (true, false) => tracing::warn!("no other machine stands by any more"),
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+fn watch(beats: &mpsc::Receiver<io::Result<()>>) -> ! {
+    loop {
+        if let Err(error) =
+            beats.recv_timeout(SILENCE_MAX).unwrap_or(Err(ErrorKind::TimedOut.into()))
+        {
+            tracing::error!(%error, "the store does not answer; another machine may take this one's place");
+            std::process::exit(EXIT_CUT_OFF.into());
+        }
+    }
+}
+
+fn open(lock: &str) -> io::Result<File> {
+    File::options().write(true).create(true).truncate(false).open(Path::new(UPPER).join(lock))
 }
 
 fn take_lock() -> io::Result<File> {
-    let path = Path::new(UPPER).join(TREE_LOCK);
-    let file = File::options().write(true).create(true).truncate(false).open(path)?;
-    let since = Instant::now();
+    let (file, since) = (open(TREE_LOCK)?, Instant::now());
     loop {
         match file.try_lock() {
             Err(TryLockError::WouldBlock) if since.elapsed() < FREE_WITHIN => {

@@ -14,9 +14,9 @@ const WATCHED_FOR: Duration = Duration::from_secs(1);
 /// Whether a process of the host uses processor time (proc(5), `stat`, fields 14 and 15).
 pub(crate) fn computes(pid: Pid) -> bool {
     let used = || {
-        let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).expect("it is there");
+        let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
         let (_, fields) = stat.rsplit_once(") ").expect("a name");
-        fields.split(' ').skip(11).take(2).collect::<Vec<_>>().join(" ")
+        Some(fields.split(' ').skip(11).take(2).collect::<Vec<_>>().join(" "))
     };
     let before = used();
     std::thread::sleep(WATCHED_FOR);

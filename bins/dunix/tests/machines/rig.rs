@@ -389,20 +389,29 @@ impl Mains<'_> {
     /// Ends its node, if there is one, at this instant and unheard. Its file system loses the data that nobody has synced; names and sizes, too,
     /// unless it `commits` them (`EXT4_IOC_SHUTDOWN`).
     pub(crate) fn cut(self, machine: Option<Machine>, commits: bool) {
-        let Mains { link, at, file_system } = self;
+        let (link, at) = (self.link, self.at);
         machine.iter().for_each(|machine| machine.signal_daemon(Signal::STOP));
         link.cut(at);
+        self.shut_down(commits, || drop(machine));
+        // A new cable: the host would go on sending the ends of its connections.
+        link.replace(at);
+    }
+
+    /// That of its disk alone: all calls fail there, until it is mounted again after `end` has seen to the node's.
+    pub(crate) fn fail(self, end: impl FnOnce()) {
+        self.shut_down(false, end);
+    }
+
+    fn shut_down(self, commits: bool, end: impl FnOnce()) {
         let flags = if commits { 1 } else { 2 };
         let script = format!("import fcntl; fcntl.ioctl(3, 0x8004587d, bytes([{flags}, 0, 0, 0]))");
         let shut = Command::new("sh")
             .args(["-c", "exec /usr/bin/python3 -Ic \"$0\" 3<&0 </dev/null", &script])
-            .stdin(file_system)
+            .stdin(self.file_system)
             .status();
         assert!(shut.expect("python3 runs").success());
-        drop(machine);
-        await_unmount(&link.spaces[at]);
-        // A new cable: the host would go on sending the ends of its connections.
-        link.replace(at);
+        end();
+        await_unmount(&self.link.spaces[self.at]);
     }
 }
 

@@ -213,7 +213,10 @@ fn files_get_into_a_store_and_are_not_overlooked_there() {
     assert_eq!(one.dunix(&["run", "--", "cat", "/srv/note"]), "kept\n");
     let listed = one.dunix(&["run", "--", "ls", "-A", &format!("{store}/stored.files")]);
     assert_eq!(listed, "", "programs do not see the store");
-    other.start(STANDS_BY).end();
+    let standby = other.start(STANDS_BY);
+    one.wait_until_prints(&["metrics"], |metrics| metrics.contains("\ndunix_standby 1\n"));
+    standby.end();
+    one.wait_until_prints(&["metrics"], |metrics| metrics.contains("\ndunix_standby 0\n"));
     one.end();
 
     assert!(refusal(&[]).contains(&format!("say --store {store}")));
@@ -223,6 +226,30 @@ fn files_get_into_a_store_and_are_not_overlooked_there() {
     let strangers = Keys::new_in(keys.directory.join("strangers"), "stored", 1);
     let mut stranger = Head { file: strangers.file(1), ..other }.start_with(&["--store", store]);
     stranger.wait_until_says("has the files of another fabric");
+}
+
+/// As a file system does that has given the machine up. No program of another node is told of that.
+#[test]
+fn a_first_node_whose_store_fails_ends() {
+    let Some(link) = Link::with_disks(4, 1) else { return };
+    let keys = Keys::new("failing", 3);
+    let [head, _] = Head::both(&link, &keys);
+    let head = Head { store: "/var/lib".into(), ..head };
+    let mut one = head.start(UP);
+    let [two, three] = [2, 3].map(|node| up(&link, &keys, node));
+    let log = begin_log(&two, "");
+    let programs = [begin_work(&two, "--local", "one"), begin_work(&three, "--local", "two")];
+    for _ in 0..amount(2, 20) {
+        await_round(&two);
+        let mains = one.mains(&link, 0);
+        mains.fail(|| assert_eq!(one.wait_until_ended().0, Some(125)));
+        one = head.start(UP);
+        check_log([&one, &two, &three]);
+    }
+    two.dunix(&["run", "--", "touch", "/srv/enough"]);
+    programs.into_iter().for_each(end_work);
+    end_log(&one, log);
+    [two, three, one].into_iter().for_each(Machine::end);
 }
 
 /// A CephFS with two clients, `one` and `other`, in namespaces that end when this is dropped.
@@ -249,6 +276,15 @@ impl Ceph {
         ceph
     }
 
+    /// Has it give up the client of the mount `one`, as an administrator may.
+    fn evict_first_client(&self, folder: &Path) {
+        let mut evict = Command::new("nsenter");
+        evict.args(["--net", "--target", &self.0.id().to_string(), "ceph", "--conf", "ceph.conf"]);
+        evict.args(["tell", "mds.a", "client", "evict"]).current_dir(folder);
+        evict.arg(format!("client_metadata.mount_point={}/one", folder.display()));
+        assert!(evict.status().expect("nsenter runs").success());
+    }
+
     /// The host's process that serves the mount `one`.
     fn first_client(&self) -> Pid {
         let mut find = Command::new("pgrep");
@@ -272,8 +308,18 @@ impl Drop for Ceph {
     }
 }
 
-/// The first machine's client of CephFS stands still until that has given it up, and so does its node if it `hangs`; then they go on.
-fn outlive_a_client_of_ceph(fabric: &str, hangs: bool) {
+/// What becomes of the first machine's client of CephFS.
+#[derive(Clone, Copy, PartialEq)]
+enum Fate {
+    /// It stands still until it is given up.
+    Silent,
+    /// So does the machine's node; then both go on.
+    Hangs,
+    /// It is given up at once.
+    Evicted,
+}
+
+fn outlive_a_client_of_ceph(fabric: &str, fate: Fate) {
     let link = Link::new(4);
     let keys = Keys::new(fabric, 3);
     let ceph = Ceph::start(&keys.directory);
@@ -297,20 +343,21 @@ fn outlive_a_client_of_ceph(fabric: &str, hangs: bool) {
     await_round(&two);
 
     let (client, since) = (ceph.first_client(), Instant::now());
-    if hangs {
+    if fate == Fate::Hangs {
         one.signal_daemon(Signal::STOP);
     }
-    kill_process(client, Signal::STOP).expect("alive");
+    match fate {
+        Fate::Silent | Fate::Hangs => kill_process(client, Signal::STOP).expect("alive"),
+        Fate::Evicted => ceph.evict_first_client(&keys.directory),
+    }
     assert_eq!(run.wait().expect("wait").code(), Some(128 + 9));
-    wait_until("it computes no more", || {
-        one.process(mark).is_none() || !crate::lease::computes(program)
-    });
+    wait_until("it computes no more", || !crate::lease::computes(program));
     standby.wait_until_says(UP);
     println!("the other machine is up after {:?}", since.elapsed());
     check_log([&standby, &two, &three]);
 
     kill_process(client, Signal::CONT).expect("alive");
-    if hangs {
+    if fate == Fate::Hangs {
         one.signal_daemon(Signal::CONT);
     }
     let (status, said) = one.wait_until_ended();
@@ -328,11 +375,17 @@ fn outlive_a_client_of_ceph(fabric: &str, hangs: bool) {
 #[test]
 #[ignore = "needs Ceph, and waits a minute for it: part of `cargo xtask test --full`"]
 fn the_first_machine_may_lose_its_way_to_cephfs() {
-    outlive_a_client_of_ceph("ceph-lost", false);
+    outlive_a_client_of_ceph("ceph-lost", Fate::Silent);
 }
 
 #[test]
 #[ignore = "needs Ceph, and waits a minute for it: part of `cargo xtask test --full`"]
 fn the_first_machine_may_hang_until_cephfs_gives_it_up() {
-    outlive_a_client_of_ceph("ceph-hangs", true);
+    outlive_a_client_of_ceph("ceph-hangs", Fate::Hangs);
+}
+
+#[test]
+#[ignore = "needs Ceph: part of `cargo xtask test --full`"]
+fn cephfs_may_evict_the_first_machine() {
+    outlive_a_client_of_ceph("ceph-evicts", Fate::Evicted);
 }

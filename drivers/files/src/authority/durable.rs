@@ -11,7 +11,7 @@
 //! are on disk, for it says that those need not be made again.
 
 use super::{Ask, Authority, Fail};
-use crate::{Files, journal::Journal, lock};
+use crate::{Files, host, journal::Journal, lock};
 use dunix_ids::{Ino, NodeId};
 use dunix_wire::files::Errno;
 use std::{
@@ -86,6 +86,20 @@ impl Authority {
             !lock(&durable.unsynced).is_empty()
                 || self.journal.as_ref().is_some_and(Journal::is_ahead_of_disk)
         })
+    }
+
+    /// Something was refused that may be the last word of a disk, or of a file system that has given this machine up. Then the next life is to
+    /// answer, so the journal is tried first.
+    pub(super) fn doubt_disk(&self, errno: Errno) {
+        use rustix::io::Errno as Host;
+        let signs =
+            [Host::IO, Host::ACCESS, Host::ROFS, Host::NOTCONN, Host::SHUTDOWN, Host::TIMEDOUT];
+        if let (Some(_), Some(journal)) = (&self.durable, &self.journal)
+            && signs.map(host::errno).contains(&errno)
+        {
+            let state = self.state();
+            journal.append(&[], Ino(state.tree.next_number()));
+        }
     }
 
     /// Waits until it is not [ahead of its disk](Authority::is_ahead_of_disk) by anything that was done so far.

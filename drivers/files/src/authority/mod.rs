@@ -546,7 +546,10 @@ impl Ask<'_> {
         };
         match verdict {
             Ok(outcome) => Ok(outcome),
-            Err(Fail::Errno(errno)) => Ok(Outcome::failed(errno)),
+            Err(Fail::Errno(errno)) => {
+                self.authority.doubt_disk(errno);
+                Ok(Outcome::failed(errno))
+            }
             Err(Fail::Deferred) => Err(Again::Elsewhere),
             Err(Fail::Delegated(grant)) => Err(Again::After(grant)),
         }

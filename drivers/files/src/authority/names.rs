@@ -179,6 +179,7 @@ impl Ask<'_> {
         };
         match stat {
             Some(stat) => overlay(&mut attr, &stat),
+            None if self.authority.objects.is_unreadable(ino) => return Err(Errno::EIO.into()),
             // It may have been removed just now.
             None => attr = self.authority.state().tree.last_attr(ino).map_or(attr, |last| *last),
         }
