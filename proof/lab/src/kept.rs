@@ -12,11 +12,12 @@ use crate::error::LabError;
 use crate::owner::id_first;
 use crate::state::{STORE_DIRECTORY, make_private};
 use dunix_ids::VolumeId;
-use rustix::fs::CWD;
+use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, openat2};
 use rustix::mount::{OpenTreeFlags, open_tree};
 use std::fs;
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Write};
 use std::os::fd::OwnedFd;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 /// Before the name of a node, the directory of its views.
@@ -93,7 +94,7 @@ pub(crate) fn views(node: &NodeConfig, makes: bool) -> io::Result<OwnedFd> {
     if !makes {
         fs::metadata(files_directory(&node.fabric).join(&name))?;
     }
-    let views = part(node, &files_directory(&node.fabric), &name);
+    let views = own_directory(node).and_then(|own| part(node, &own, &name));
     let views = views.map_err(|error| io::Error::other(error.to_string()))?;
     let id = id_first(node.node.member());
     std::os::unix::fs::chown(&views, Some(id), Some(id))?;
@@ -101,16 +102,18 @@ pub(crate) fn views(node: &NodeConfig, makes: bool) -> io::Result<OwnedFd> {
     Ok(open_tree(CWD, &views, copy)?)
 }
 
-/// Returns the directory for what the fabric's guests write; makes it at its first start.
+/// Returns the directory for what the fabric's guests write, [plainly](open_plainly); makes it at its first start.
 ///
 /// # Errors
 /// It has the files of another fabric, or they are in a store that the node is not given; the host's.
 pub(crate) fn tree(node: &NodeConfig) -> Result<PathBuf, LabError> {
-    let own = files_directory(&node.fabric);
-    let link = own.join(STORE);
+    let link = files_directory(&node.fabric).join(STORE);
     match (&node.store, fs::read_link(&link)) {
         (Some(store), _) => Ok(stored(node, store)?.join(TREE)),
-        (None, Err(_)) => part(node, &own, TREE),
+        (None, Err(_)) => {
+            let tree = part(node, &own_directory(node)?, TREE)?;
+            tree.canonicalize().map_err(LabError::state(&tree))
+        }
         (None, Ok(last)) => {
             let (store, link) = (last.parent().unwrap_or(&last).display(), link.display());
             Err(LabError::Config(format!(
@@ -141,6 +144,12 @@ pub(crate) fn stored(node: &NodeConfig, store: &str) -> Result<PathBuf, LabError
             "there is no {shown}, and the fabric's files were in {last}: is that mounted? To begin anew remove {link}"
         )));
     }
+    make_private(&directory).map_err(LabError::state(&directory))?;
+    let found = fs::symlink_metadata(&directory).map_err(LabError::state(&directory))?;
+    if !found.is_dir() || found.uid() != 0 || found.mode() & 0o077 != 0 {
+        // Programs would see it as they see all else of the machine.
+        return Err(LabError::Config(format!("{shown} has to be a folder of root's, of mode 700")));
+    }
     part(node, &directory, TREE)?;
     if last.as_ref() != Some(&directory) {
         let note = || {
@@ -152,6 +161,19 @@ pub(crate) fn stored(node: &NodeConfig, store: &str) -> Result<PathBuf, LabError
         note().map_err(LabError::state(&link))?;
     }
     Ok(directory)
+}
+
+/// Opens a path without symbolic links: who can write above a store on any machine is not to lead this one's root elsewhere.
+pub(crate) fn open_plainly(path: &Path, flags: OFlags) -> io::Result<fs::File> {
+    let mode = if flags.contains(OFlags::CREATE) { Mode::RUSR | Mode::WUSR } else { Mode::empty() };
+    let flags = flags | OFlags::CLOEXEC | OFlags::NONBLOCK;
+    Ok(openat2(CWD, path, flags, mode, ResolveFlags::NO_SYMLINKS)?.into())
+}
+
+/// That of a fabric on this machine, [plainly](open_plainly).
+fn own_directory(node: &NodeConfig) -> Result<PathBuf, LabError> {
+    let own = files_directory(&node.fabric);
+    make_private(&own).and_then(|()| own.canonicalize()).map_err(LabError::state(&own))
 }
 
 fn part(node: &NodeConfig, directory: &Path, name: &str) -> Result<PathBuf, LabError> {
@@ -173,8 +195,12 @@ fn part(node: &NodeConfig, directory: &Path, name: &str) -> Result<PathBuf, LabE
             // Machines that share a store may begin at the same time.
             let fresh = owner.with_extension(format!("{}.new", node.machine));
             make_private(&part)
-                .and_then(|()| fs::write(&fresh, &node.ca_pem))
-                .and_then(|()| fs::File::open(&fresh)?.sync_all())
+                .and_then(|()| {
+                    open_plainly(&fresh, OFlags::WRONLY | OFlags::CREATE | OFlags::TRUNC)
+                })
+                .and_then(|mut file| {
+                    file.write_all(node.ca_pem.as_bytes()).and_then(|()| file.sync_all())
+                })
                 .and_then(|()| fs::rename(&fresh, &owner))
         }
     };

@@ -19,6 +19,7 @@ use crate::config::{GUEST_ID_FIRST, GUEST_IDS};
 use crate::devices::Device;
 use crate::error::LabError;
 use crate::install::Plan;
+use crate::kept::open_plainly;
 use crate::set_ids::{self, SetIdProgram};
 use crate::state::{RUN_DIRECTORY, STORE_DIRECTORY};
 use dunix_linux::mounts::{make_private_recursively, map_ids_recursively, restrict_recursively};
@@ -277,7 +278,9 @@ impl HostMounts {
             let mapped = map_ids_recursively(tree.as_fd(), users);
             step("show the host's root with the guests' ids (idmapped mount)", mapped)?;
         }
-        let upper = step("copy the store's mount", open_tree(CWD, upper, clone))?;
+        let upper = open_plainly(upper, OFlags::DIRECTORY).map_err(LabError::state(upper))?;
+        let whole = clone | OpenTreeFlags::AT_EMPTY_PATH;
+        let upper = step("copy the store's mount", open_tree(upper, "", whole))?;
         step("detach the store's mount", make_private_recursively(upper.as_fd()))?;
         let set_ids = if users.is_some() { Vec::new() } else { set_ids::find() };
         Ok(HostMounts { tree, upper, set_ids })

@@ -18,13 +18,14 @@ use crate::state::{KEEPER_GROUP, Manifest, State, end_connections, sweep};
 use crate::watch::{LabEnd, Watch, Watched};
 use dunix_linux::cgroup::{self, Group};
 use dunix_linux::scm;
+use rustix::fs::OFlags;
 use rustix::process::{
     Pid, PidfdFlags, Signal, WaitId, WaitIdOptions, pidfd_open, pidfd_send_signal, waitid,
 };
 use std::fs::{self, File};
 use std::io::{self, PipeReader, Write};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{PermissionsExt, fchown};
 use std::os::unix::net::UnixListener;
 use std::path::PathBuf;
 use std::process::Child;
@@ -106,12 +107,7 @@ impl Lab {
         config: &LabConfig,
         is_ready: &mut dyn FnMut(&NodeHandle) -> Result<bool, LabError>,
     ) -> Result<Lab, LabError> {
-        config.check()?;
-        let here = if config.member.is_some() { 1 } else { config.nodes };
-        let lacks = check_host(here, &config.controllers());
-        if !lacks.is_empty() {
-            return Err(LabError::Host(lacks));
-        }
+        check(config)?;
         sweep()?;
         let shared = Arc::new(Shared(Mutex::new(Some(Parts::start(config)?))));
         // From here on the watch or this function's failure path takes the parts apart.
@@ -122,6 +118,15 @@ impl Lab {
                 Err(error)
             }
         }
+    }
+
+    /// Finds out now what would keep it from [starting](Lab::start) later, as far as that takes no node.
+    ///
+    /// # Errors
+    /// What is wrong with the configuration, the host, or the way to other machines.
+    pub fn rehearse(config: &LabConfig) -> Result<(), LabError> {
+        check(config)?;
+        config.member.iter().try_for_each(|_| Link::start(config).map(drop))
     }
 
     fn populate(
@@ -202,6 +207,13 @@ impl Drop for Lab {
         self.watch.stop();
         self.shared.end();
     }
+}
+
+fn check(config: &LabConfig) -> Result<(), LabError> {
+    config.check()?;
+    let here = if config.member.is_some() { 1 } else { config.nodes };
+    let lacks = check_host(here, &config.controllers());
+    if lacks.is_empty() { Ok(()) } else { Err(LabError::Host(lacks)) }
 }
 
 fn await_ready(
@@ -445,12 +457,13 @@ impl Parts {
             Some(member) => kept::tree(&member.node)?,
             None => {
                 let upper = self.state.manifest.store_directory().join("upper");
-                fs::create_dir(&upper).map_err(LabError::state(&upper))?;
-                upper
+                let made = fs::create_dir(&upper).and_then(|()| upper.canonicalize());
+                made.map_err(LabError::state(&upper))?
             }
         };
         let id = id_first(AUTHORITY);
-        std::os::unix::fs::chown(&upper, Some(id), Some(id)).map_err(LabError::state(&upper))?;
+        let opened = kept::open_plainly(&upper, OFlags::DIRECTORY);
+        opened.and_then(|it| fchown(it, Some(id), Some(id))).map_err(LabError::state(&upper))?;
         Ok(upper)
     }
 

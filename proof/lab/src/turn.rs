@@ -9,12 +9,16 @@
 
 use crate::config::NodeConfig;
 use crate::error::LabError;
-use crate::{kept, machine};
+use crate::kept::{self, open_plainly};
+use rustix::fs::OFlags;
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
+const TURN: &str = "turn";
+/// gethostname(2).
+const HOST_NAME_MAX: usize = 64;
 /// The daemon's lock, in the directory of the tree.
 pub const TREE_LOCK: &str = "lock";
 /// That of the machines that stand by, there too.
@@ -42,16 +46,11 @@ impl Turn {
     /// Opens that of a node's fabric in a store, without taking it.
     ///
     /// # Errors
-    /// The store is not the fabric's, or is not there; the node's port is taken; the host's.
+    /// The store is not the fabric's, or is not there; the host's.
     pub fn open(node: &NodeConfig, store: &str) -> Result<Turn, LabError> {
-        if let Some(port) = node.port {
-            // Now, and not when it is needed.
-            let step = format!("listen on port {port} of this machine (see --port)");
-            machine::listen(port).map_err(LabError::step(step))?;
-        }
         let directory = kept::stored(node, store)?;
-        let path = directory.join("turn");
-        let file = File::options().read(true).write(true).create(true).truncate(false).open(&path);
+        let path = directory.join(TURN);
+        let file = open_plainly(&path, OFlags::RDWR | OFlags::CREATE);
         let file = file.map_err(LabError::state(path))?;
         Ok(Turn { directory, file, machine: node.machine.clone(), standby: None })
     }
@@ -81,15 +80,18 @@ impl Turn {
                 let tree = self.directory.join("tree");
                 // The daemon makes it, and may be looking at it just now.
                 let lock = || {
-                    File::open(tree.join(STANDBY_LOCK))
+                    open_plainly(&tree.join(STANDBY_LOCK), OFlags::RDONLY)
                         .ok()
                         .filter(|it| it.try_lock_shared().is_ok())
                 };
                 self.standby = self.standby.take().or_else(lock);
                 // CephFS gives up a silent client five times sooner if somebody asks about what that writes.
                 let _ = fs::metadata(tree.join(TREE_LOCK));
-                let name = fs::read(self.directory.join("turn"))?;
-                Ok(Holder::Other(name.escape_ascii().to_string()))
+                let mut name = [0; HOST_NAME_MAX];
+                // Opened anew: a kernel may keep what was read by one descriptor.
+                let turn = open_plainly(&self.directory.join(TURN), OFlags::RDONLY)?;
+                let bytes = turn.read_at(&mut name, 0)?;
+                Ok(Holder::Other(name[..bytes].escape_ascii().to_string()))
             }
             Err(TryLockError::Error(error)) => Err(error),
         }

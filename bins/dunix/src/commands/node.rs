@@ -92,6 +92,9 @@ pub(super) fn be_node(file: &Path, args: &NodePlaceArgs) -> Result<u8, LabError>
     config.trusted.extend(args.trust_link.then(|| LINK_NETWORK.to_owned()));
     config.devices =
         args.device.iter().map(|path| Grant { node: None, path: path.clone() }).collect();
+    if turn.is_some() {
+        Lab::rehearse(&config)?;
+    }
     let (mut early_crashes, mut failed_starts) = (0, 0);
     loop {
         match turn.take().map(|turn| standby::await_turn(turn, &name)).transpose()? {

@@ -3,7 +3,7 @@
 //! The file system takes the lock from a machine that is silent for long, and shuts it out. Well before that the daemon has ended, without a word: the
 //! other nodes wait for its next life then, instead of for a store that it does not reach, and its own programs do not run beside their successors.
 
-use super::{EXIT_CUT_OFF, tree::UPPER};
+use super::{EXIT_CRASHED, tree::UPPER};
 use dunix_lab::{STANDBY_LOCK, TREE_LOCK};
 use std::{
     fs::{File, TryLockError},
@@ -73,7 +73,7 @@ fn watch(beats: &mpsc::Receiver<io::Result<()>>) -> ! {
             beats.recv_timeout(SILENCE_MAX).unwrap_or(Err(ErrorKind::TimedOut.into()))
         {
             tracing::error!(%error, "the store does not answer; another machine may take this one's place");
-            std::process::exit(EXIT_CUT_OFF.into());
+            std::process::exit(EXIT_CRASHED.into());
         }
     }
 }

@@ -213,12 +213,19 @@ fn files_get_into_a_store_and_are_not_overlooked_there() {
     assert_eq!(one.dunix(&["run", "--", "cat", "/srv/note"]), "kept\n");
     let listed = one.dunix(&["run", "--", "ls", "-A", &format!("{store}/stored.files")]);
     assert_eq!(listed, "", "programs do not see the store");
+    let arguments = ["node", &other.file, "--interface", "nowhere", "--store", store];
+    let (status, said) = Machine::start(&link.spaces[other.at], &arguments).wait_until_ended();
+    assert!(status == Some(125) && said.contains("nowhere"), "it could never take over: {said}");
     let standby = other.start(STANDS_BY);
     one.wait_until_prints(&["metrics"], |metrics| metrics.contains("\ndunix_standby 1\n"));
     standby.end();
     one.wait_until_prints(&["metrics"], |metrics| metrics.contains("\ndunix_standby 0\n"));
     one.end();
 
+    let tree = head.store.join("stored.files/tree");
+    fs::rename(&tree, head.store.join("elsewhere")).expect("moved");
+    std::os::unix::fs::symlink(head.store.join("elsewhere"), &tree).expect("made");
+    assert!(refusal(&["--store", store]).contains("symbolic links"));
     assert!(refusal(&[]).contains(&format!("say --store {store}")));
     assert!(
         refusal(&["--store", keys.directory.to_str().expect("plain")]).contains("is that mounted?")
