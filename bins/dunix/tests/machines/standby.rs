@@ -130,6 +130,41 @@ fn open_files_of_the_first_machine_go_on_where_the_next_has_copies() {
     [two, standby].into_iter().for_each(Machine::end);
 }
 
+#[test]
+fn volumes_of_the_first_node_are_there_as_far_as_its_machine_has_them() {
+    let link = Link::new(4);
+    let keys = Keys::new("heads", 2);
+    let heads = Head::both(&link, &keys);
+    let (one, mut standby) = (heads[0].start(UP), heads[1].start(STANDS_BY));
+    let two = up(&link, &keys, 2);
+    fs::create_dir(one.path("var/lib/own")).expect("made");
+    one.dunix(&["volume", "create", "own", "--path", "/var/lib/own", "--mount=/srv/own"]);
+    one.dunix(&[
+        "volume",
+        "create",
+        "view",
+        "--cow",
+        "--path",
+        "/var/lib/own",
+        "--mount=/srv/view",
+    ]);
+    one.dunix(&["volume", "create", "memory", "--size", "16M", "--mount=/srv/memory"]);
+    let run = |script| ["run", "--local", "--", "sh", "-c", script];
+    two.dunix(&run("cd /srv; for it in own view memory; do echo $it > $it/$it; done; sync"));
+    let show = run(
+        "cd /srv; for it in own view memory; do ls $it > /dev/null 2>&1 && echo $it: $(cat $it/$it); done; :",
+    );
+
+    heads[0].lose(one);
+    standby.wait_until_says(UP);
+    two.wait_until_prints(&show, |it| it == "memory:\n");
+    let mut one = heads[0].start(STANDS_BY);
+    standby.end();
+    one.wait_until_says(UP);
+    two.wait_until_prints(&show, |it| it == "own: own\nview: view\nmemory:\n");
+    [two, one].into_iter().for_each(Machine::end);
+}
+
 /// Who starts later finds the node at either; who was given up hears that from either.
 #[test]
 fn a_machine_stands_by_beyond_a_router() {
