@@ -254,7 +254,7 @@ mod tests {
             tree.answer(ME, &write, b"data", Effort::Any).expect("an answer");
             assert_eq!(journal.is_ahead_of_disk(), !overtakes);
         }
-        tokio::time::sleep(AHEAD_MAX).await;
+        *lock(&durable.ahead_since) = Instant::now().checked_sub(AHEAD_MAX * 2);
         assert!(files.must_await_disk(ME));
 
         drop(turn);
