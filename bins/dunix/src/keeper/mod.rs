@@ -42,6 +42,9 @@ pub fn run() -> ExitCode {
         Ok(Ending::DaemonDied(Change::Exited(status))) if status == i32::from(EXIT_CUT_OFF) => {
             ExitCode::from(EXIT_CUT_OFF)
         }
+        Ok(Ending::DaemonDied(Change::Exited(status))) if status == i32::from(EXIT_CRASHED) => {
+            ExitCode::from(EXIT_CRASHED)
+        }
         // It has said why.
         Ok(Ending::DaemonDied(Change::Exited(1))) => ExitCode::FAILURE,
         Ok(Ending::DaemonDied(Change::Killed { signal, .. })) => {
