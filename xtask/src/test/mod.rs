@@ -46,19 +46,21 @@ pub(crate) fn run(full: bool) -> Result<()> {
 
 /// The same, perhaps with another wrapper of the compiler. Cargo keeps apart what each has built.
 pub(crate) fn run_wrapped(full: bool, wrapper: Option<&Path>) -> Result<()> {
-    packages::ensure(&[
-        MAKE, CC, IP, DIOD, SLIRP, EXPECT, GDB, LSOF, SSH, SSHD, STRACE, SUDO, TMUX, TOP, VIM,
-    ])?;
-    if full {
-        packages::ensure(&CEPH)?;
-    }
+    packages::ensure(&[MAKE, CC])?;
+    let mut tools =
+        vec![IP, DIOD, SLIRP, EXPECT, GDB, LSOF, SSH, SSHD, STRACE, SUDO, TMUX, TOP, VIM];
+    tools.extend(CEPH.into_iter().filter(|_| full));
     let arguments = ["test", "--release", "--workspace", "--no-fail-fast", "--color=never"];
     let mut build = cargo(&arguments);
     build.envs(wrapper.map(|wrapper| ("RUSTC_WORKSPACE_WRAPPER", wrapper)));
     announce_build("everything", &mut build);
-    // This leaves the programs where tests of other packages look for them. Building them first would compile most libraries
-    // twice: tests need more of their features.
-    interrupt::run(build.arg("--no-run"))?;
+    thread::scope(|scope| {
+        let installed = scope.spawn(|| packages::ensure(&tools));
+        // This leaves the programs where tests of other packages look for them. Building them first would compile most libraries
+        // twice: tests need more of their features.
+        interrupt::run(build.arg("--no-run"))?;
+        installed.join().unwrap_or_else(|panic| resume_unwind(panic))
+    })?;
     let stages = programs::stages(&interrupt::output(build.arg("--message-format=json"))?)?;
     let mut figures = Figures::default();
     if full {

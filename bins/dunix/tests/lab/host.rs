@@ -196,7 +196,7 @@ fn a_tracer_is_told_of_children_whose_host_numbers_were_others() {
     run("for i in $(seq 2000); do (:); done");
     assert!(lab.keepers().into_iter().all(|keeper| try_rewind(keeper, 2)));
     // Mostly a child has run before its tracer asks.
-    for _ in 0..40 {
+    for _ in 0..dunix_scenarios::amount(8, 40) {
         assert_eq!(run(&program), first);
     }
     writeln!(lab.input, "0").unwrap();

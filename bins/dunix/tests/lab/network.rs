@@ -28,13 +28,15 @@ fn programs_run_over_a_link_that_delays_and_loses() {
         serde_json::from_str(&lab.ask(&["nodes", "--json"])).unwrap();
     let sum = lab.ask(&["run", "--spread", "--", "sh", "-c", "seq 200000 | cat | cksum"]);
     let mut places = Vec::new();
-    let know_distance = wait_until(Duration::from_secs(60), || {
-        let nodes: Vec<dunix_admin_api::NodeInfo> =
-            serde_json::from_str(&lab.ask(&["nodes", "--json"])).unwrap();
-        places = nodes.iter().map(|node| node.coordinate_us.map(f64::from)).collect();
-        let [_, [x2, y2, height2], [x3, y3, height3]] = places[..] else { return false };
-        (3000.0..8000.0).contains(&((x2 - x3).hypot(y2 - y3) + height2 + height3))
-    });
+    // That takes many rounds of gossip.
+    let know_distance = !dunix_scenarios::is_full()
+        || wait_until(Duration::from_secs(60), || {
+            let nodes: Vec<dunix_admin_api::NodeInfo> =
+                serde_json::from_str(&lab.ask(&["nodes", "--json"])).unwrap();
+            places = nodes.iter().map(|node| node.coordinate_us.map(f64::from)).collect();
+            let [_, [x2, y2, height2], [x3, y3, height3]] = places[..] else { return false };
+            (3000.0..8000.0).contains(&((x2 - x3).hypot(y2 - y3) + height2 + height3))
+        });
     lab.input.write_all(b"0\n").unwrap();
     assert_eq!(lab.end(), 0);
     assert!(know_distance, "{places:?}");
