@@ -1,6 +1,6 @@
 //! What the tests of protocol machines share: scenarios as text; chance that a seed repeats, what is
 //! to happen, and the trace of what has happened. Other tests, too, ask here how much they are to do,
-//! and what a node has counted.
+//! what a node has counted, and for a file system that two machines have.
 //!
 //! A scenario is a file of blocks. A block is one or more lines of commands (`#` begins a comment),
 //! `----`, and the trace that they must leave, up to the next empty line. Environment variable
@@ -12,11 +12,13 @@ mod metrics;
 mod queue;
 mod rng;
 mod trace;
+mod twice;
 
 pub use metrics::volume_bytes_received;
 pub use queue::Queue;
 pub use rng::Rng;
 pub use trace::Trace;
+pub use twice::Twice;
 
 use std::{fmt::Write, fs, path::Path};
 

@@ -299,7 +299,7 @@ struct Ceph(Child);
 
 impl Ceph {
     fn start(folder: &Path) -> Ceph {
-        let script = include_str!("../../../../proof/conformance/tests/programs/ceph.sh");
+        let script = include_str!("../../../../proof/scenarios/src/ceph.sh");
         let mut holder = Command::new("unshare");
         holder.args([
             "--mount",

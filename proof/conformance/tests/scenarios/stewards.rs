@@ -2,13 +2,11 @@
 
 use super::volumes::{LONG, Mounted, done, everywhere, expect, use_as_the_tree, use_git};
 use dunix_conformance::{Lab, Scenario, Scratch, Verdict, run_within};
-use dunix_scenarios::volume_bytes_received;
+use dunix_scenarios::{Twice, volume_bytes_received};
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use std::{
-    fs,
-    io::{BufRead, BufReader},
     os::fd::OwnedFd,
-    process::{Child, Command, Stdio},
+    process::{Command, Stdio},
     time::Duration,
 };
 
@@ -19,47 +17,24 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
 ];
 
 const LIMIT: Duration = Duration::from_secs(60);
-/// What `programs/ceph.sh` does, with the simplest file system that has no idmapped mounts.
-const RAMFS: &str =
-    "set -e; mkdir one other; mount -t ramfs files one; mount --bind one other; echo up; read _";
 
-/// One file system that is mounted twice, in namespaces that end when this is dropped.
-struct Twice {
-    holder: Child,
-    folder: Scratch,
+/// What nodes are to share.
+struct Engine {
+    twice: Twice,
+    _folder: Scratch,
 }
 
-impl Twice {
-    fn start(script: &str) -> Result<Twice, String> {
+impl Engine {
+    fn start(script: &str) -> Result<Engine, String> {
         let folder = Scratch::new()?;
-        let log = fs::File::create(folder.path().join("log")).map_err(|error| error.to_string())?;
-        let mut holder = Command::new("unshare");
-        holder.args([
-            "--mount",
-            "--net",
-            "--pid",
-            "--kill-child",
-            "timeout",
-            "900",
-            "sh",
-            "-c",
-            script,
-        ]);
-        holder.current_dir(folder.path()).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(log);
-        let mut twice =
-            Twice { holder: holder.spawn().map_err(|error| error.to_string())?, folder };
-        let (output, mut said) = (twice.holder.stdout.take().ok_or("no output")?, String::new());
-        BufReader::new(output).read_line(&mut said).map_err(|error| error.to_string())?;
-        if said != "up\n" {
-            return Err(fs::read_to_string(twice.folder.path().join("log")).unwrap_or_default());
-        }
-        Ok(twice)
+        let twice = Twice::start(script, folder.path()).map_err(|error| error.to_string())?;
+        Ok(Engine { twice, _folder: folder })
     }
 
     /// What a command prints that the machine's root runs where the mounts are.
     fn run(&self, command: &Command) -> Result<String, String> {
         let mut entered = Command::new("nsenter");
-        entered.args(["--mount", "--wd", "--target", &self.holder.id().to_string()]);
+        entered.args(["--mount", "--wd", "--target", &self.twice.holder()]);
         entered.arg(command.get_program()).args(command.get_args()).stdin(Stdio::null());
         let outcome = run_within(&mut entered, LIMIT)?;
         if outcome.status == 0 {
@@ -84,7 +59,7 @@ impl Twice {
 
     /// Those that were started for it, as pidfds.
     fn stewards(&self) -> Result<Vec<OwnedFd>, String> {
-        let holder = self.holder.id().to_string();
+        let holder = self.twice.holder();
         let listed = self.run(Command::new("pgrep").args([
             "--ns",
             &holder,
@@ -99,13 +74,6 @@ impl Twice {
     }
 }
 
-impl Drop for Twice {
-    /// The end of its input ends it.
-    fn drop(&mut self) {
-        let _ = self.holder.wait();
-    }
-}
-
 fn wait_for_end(process: &OwnedFd) -> Verdict {
     use rustix::event::{PollFd, PollFlags, Timespec, poll};
     let limit = Timespec::try_from(LIMIT).map_err(|error| error.to_string())?;
@@ -117,16 +85,16 @@ fn wait_for_end(process: &OwnedFd) -> Verdict {
 
 fn stewards_serve_what_has_no_idmap(lab: &Lab) -> Verdict {
     let some = |name: &str| name.starts_with("shared_offset") || name == "unlinked_files_live_on";
-    use_shared(lab, &Twice::start(RAMFS)?, some)
+    use_shared(lab, &Engine::start(Twice::RAMFS)?, some)
 }
 
 fn cephfs_is_a_shared_volume(lab: &Lab) -> Verdict {
-    let ceph = Twice::start(include_str!("../programs/ceph.sh"))?;
+    let ceph = Engine::start(Twice::CEPH)?;
     use_shared(lab, &ceph, |name| !LONG.contains(&name) || name == "databases_lose_nothing")
 }
 
 /// Owners are the same on both sides, no set-id program is made, and either node serves what the other one has written.
-fn use_shared(lab: &Lab, twice: &Twice, is_chosen: fn(&str) -> bool) -> Verdict {
+fn use_shared(lab: &Lab, twice: &Engine, is_chosen: fn(&str) -> bool) -> Verdict {
     twice.script(
         "cd one; mkdir -m 700 hers; echo one > hers/f; chmod 600 hers/f; chown -R 1234:56 hers",
     )?;
@@ -189,7 +157,7 @@ fn read_straight(lab: &Lab, path: &str, sum: &str) -> Verdict {
 }
 
 fn a_volume_fails_without_its_steward(lab: &Lab) -> Verdict {
-    let twice = Twice::start(RAMFS)?;
+    let twice = Engine::start(Twice::RAMFS)?;
     let volume = twice.share(lab, "orphan")?;
     for steward in twice.stewards()? {
         pidfd_send_signal(&steward, Signal::KILL).map_err(|error| error.to_string())?;
