@@ -23,12 +23,14 @@ extern crate alloc;
 mod admissions;
 mod keep_alive;
 mod lease;
+mod tenure;
 #[cfg(test)]
 mod tests;
 
 pub use admissions::{Admissions, NotAdmitted};
 pub use keep_alive::{KeepAlive, Pulse};
 pub use lease::{Lease, Renewal, Standing};
+pub use tenure::{Finding, Loss, Tenure, Vigil};
 
 use alloc::{
     collections::{BTreeMap, BTreeSet},
