@@ -25,7 +25,7 @@ use crate::{
 };
 use bytes::Bytes;
 use dunix_ids::NodeId;
-use dunix_membership::{Admissions, Endpoint};
+use dunix_membership::{Admissions, Endpoint, Loss};
 use dunix_wire::{
     Topic,
     frame::{FounderWord, Kind, Lane},
@@ -33,7 +33,7 @@ use dunix_wire::{
 };
 use serde::{Deserialize, Serialize};
 use std::{
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, OnceLock},
     time::Duration,
 };
 use tokio::{
@@ -97,6 +97,8 @@ pub(crate) struct Founder {
     place: Mutex<Option<NodePlace>>,
     /// At a founder that [keeps](Mesh::keep_known) what it knows: the book as its next life would find it.
     kept: watch::Sender<Option<Admissions>>,
+    /// At the founder: who [hears of a loss](Mesh::before_giving_up) first.
+    umpire: OnceLock<Box<dyn Fn(Loss) + Send + Sync>>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -120,7 +122,16 @@ impl Founder {
             open_calls: Arc::new(Semaphore::new(OPEN_CALLS_MAX as usize)),
             place: Mutex::default(),
             kept: watch::Sender::new(None),
+            umpire: OnceLock::new(),
         }
+    }
+
+    /// The founder is about to give up a node, and has told nobody.
+    pub(crate) fn consult(&self, core: &Core, lost: &Link) {
+        let Some(umpire) = self.umpire.get() else { return };
+        let links = core.all_links();
+        let silent = links.iter().filter(|link| lost.is_silent() && link.is_silent()).count();
+        umpire(Loss { silent, linked: links.len() });
     }
 
     /// Waits until the next life would know of nodes that were given up at that time.
@@ -257,6 +268,12 @@ impl Mesh {
                 }
             }
         });
+    }
+
+    /// The founder: tells `umpire` of each connection or link that it loses, before anything is made of that. It may end the process instead, and must not
+    /// wait. Only the first one counts.
+    pub fn before_giving_up(&self, umpire: impl Fn(Loss) + Send + Sync + 'static) {
+        let _ = self.core.founder.umpire.set(Box::new(umpire));
     }
 
     /// The founder, when it is back: gives up all nodes of its former lives but those that have `waited`.

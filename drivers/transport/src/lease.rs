@@ -15,7 +15,8 @@ use std::{
 pub type LeaseHolder = Box<dyn Fn(Duration) + Send>;
 
 /// Returns the time of leases, which goes on while the machine is suspended.
-pub(crate) fn now() -> Duration {
+#[must_use]
+pub fn now() -> Duration {
     Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default()
 }
 

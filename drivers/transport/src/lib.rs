@@ -50,7 +50,7 @@ mod stream_table;
 mod tls;
 
 pub use founder::Rested;
-pub use lease::LeaseHolder;
+pub use lease::{LeaseHolder, now as lease_clock};
 pub use link::Responder;
 pub use mesh::Mesh;
 pub use outbox::corked;

@@ -27,7 +27,7 @@ use dunix_wire::{
 use std::{
     collections::HashMap,
     sync::{
-        Arc, Mutex, OnceLock, RwLock, Weak,
+        Arc, Mutex, MutexGuard, OnceLock, RwLock, Weak,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     task::{Context, Poll},
@@ -61,6 +61,8 @@ pub(crate) struct Link {
     calls: Mutex<Calls>,
     /// Held for reading while a handler runs on the mesh's own threads; `false` once the link is closed.
     open: RwLock<bool>,
+    /// For ever while a proof of life is late, and for a while after it has come: other lanes may take longer to find the way again. By [`lease::now`].
+    doubted_until: Mutex<Duration>,
     /// How many lanes were reset.
     resets: AtomicUsize,
     /// When the peer last asked for a proof of life that may renew a lease, by [`lease::now`].
@@ -95,6 +97,7 @@ impl Link {
             open,
             resets,
             is_left: AtomicBool::new(false),
+            doubted_until: Mutex::default(),
             pinged: Mutex::default(),
             vouched_until: OnceLock::new(),
         })
@@ -108,6 +111,16 @@ impl Link {
     /// Whether a lane was reset: the link only waits for its end.
     pub(crate) fn is_reset(&self) -> bool {
         self.resets.load(Ordering::Relaxed) > 0
+    }
+
+    fn doubted_until(&self) -> MutexGuard<'_, Duration> {
+        self.doubted_until.lock().expect("no panic under this lock")
+    }
+
+    /// Whether the peer's proofs of life are late, or just were, or it was lost without a word.
+    pub(crate) fn is_silent(&self) -> bool {
+        lease::now() < *self.doubted_until()
+            || (self.is_reset() && !self.is_left.load(Ordering::Relaxed))
     }
 
     /// The founder: says goodbye on the lane whose answers renew the peer's lease. Returns for how long the last one may hold yet.
@@ -341,6 +354,9 @@ impl Sink for LinkSink {
         if self.lane != Lane::Control {
             return;
         }
+        if *self.link.doubted_until() == Duration::MAX {
+            *self.link.doubted_until() = lease::now() + KeepAlive::SILENCE_MAX;
+        }
         *self.link.distance.lock().expect("no panic under this lock") = least;
         let time = lease::now().saturating_sub(asked);
         self.link.counters.set_round_trip_us(u32::try_from(time.as_micros()).unwrap_or(u32::MAX));
@@ -355,6 +371,10 @@ impl Sink for LinkSink {
 
     fn handle_end(&mut self, error: &LaneError) {
         let (core, peer) = (&self.core, self.link.peer.node);
+        if !matches!(error, LaneError::Stopped) {
+            // Before the goodbye, by which the peer would know itself given up.
+            core.founder.consult(core, &self.link);
+        }
         let serves = peer == core.founder.node() && !core.founder.rests();
         // Who leaves has had its programs killed.
         if core.config.admits && serves && !error.may_be_crash() && !*core.stop.borrow() {
@@ -365,6 +385,7 @@ impl Sink for LinkSink {
     fn handle_doubt(&mut self) {
         // On the other lanes an answer may wait behind many bytes.
         if self.lane == Lane::Control {
+            *self.link.doubted_until() = Duration::MAX;
             self.core.doubt.notify_one();
         }
     }

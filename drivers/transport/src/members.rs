@@ -352,6 +352,9 @@ impl Members {
     }
 
     fn down(&mut self, node: NodeId, id: u64) {
+        if let Ok(link) = self.core.link(node) {
+            self.core.founder.consult(&self.core, &link);
+        }
         let events = self.core.events.lock().expect("no panic under this lock");
         let mut links = self.core.links.write().expect("no panic under this lock");
         let link = links.remove(&node);

@@ -1,8 +1,11 @@
 //! Forking and reaping: fork of a single-threaded process, execveat, waitid with resource usage.
 
 use crate::{Errno, Result, check};
+use rustix::process::{Signal, set_parent_process_death_signal};
 use std::ffi::CString;
 use std::os::fd::{AsRawFd, BorrowedFd};
+use std::os::unix::process::CommandExt;
+use std::process::Command;
 
 /// Which side of a fork runs.
 #[derive(Debug, PartialEq, Eq)]
@@ -36,6 +39,16 @@ fn threads() -> Result<usize> {
 
 fn host(error: &std::io::Error) -> Errno {
     Errno::from_io_error(error).unwrap_or(Errno::IO)
+}
+
+/// Has a program lead a process group, block no signal, and be killed when the thread ends that starts it.
+pub fn tie(command: &mut Command) -> &mut Command {
+    let prepare = || {
+        set_parent_process_death_signal(Some(Signal::KILL))?;
+        Ok(crate::signal::set_mask(0)?)
+    };
+    // SAFETY: two system calls, and no lock or allocation.
+    unsafe { command.process_group(0).pre_exec(prepare) }
 }
 
 /// Ends a forked child at once, running no destructor or exit handler.

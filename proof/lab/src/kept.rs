@@ -22,7 +22,7 @@ use std::path::{Path, PathBuf};
 
 /// Before the name of a node, the directory of its views.
 const VIEWS: &str = "views.";
-const TREE: &str = "tree";
+pub(crate) const TREE: &str = "tree";
 const STORE: &str = "store";
 
 /// Where the files of a fabric are kept. No lab is called so: its name has no dot.

@@ -61,5 +61,5 @@ pub use set_ids::{SET_IDS_FILE, SetIdProgram};
 pub use shared::{Sharing, open_for_node, share_lastingly};
 pub use state::STORE_DIRECTORY;
 pub use state::{door_of, sweep};
-pub use turn::{Holder, STANDBY_LOCK, TREE_LOCK, Turn};
+pub use turn::{Holder, Pulse, STANDBY_LOCK, TREE_LOCK, Turn};
 pub use watch::LabEnd;

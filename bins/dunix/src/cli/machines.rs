@@ -134,6 +134,12 @@ pub struct NodePlaceArgs {
     /// hold between them, and the file system must shut out a machine that has lost its locks, as CephFS does and NFS does not. Other nodes ignore it.
     #[arg(long, value_name = "DIR")]
     pub store: Option<PathBuf>,
+    /// With --store: run this program with the name of n1's machine when that has given no sign of life for 4.5 s
+    ///
+    /// It is to have the file system shut that machine out and free its locks (ceph tell mds.0 client evict client_metadata.hostname=NAME), so that
+    /// this one need not wait a minute for that. It may decline, and is run again after 5 s while nothing changes; it is killed after 30 s.
+    #[arg(long, value_name = "PROGRAM", requires = "store")]
+    pub fence: Option<PathBuf>,
     /// Let programs of this node reach other machines, as those of this machine do (needs slirp4netns)
     #[arg(long)]
     pub outside: bool,

@@ -1,5 +1,6 @@
 //! `dunix node`: this machine as a node of a fabric; inside of it, the node's keeper and daemon.
 
+mod fence;
 mod standby;
 
 use super::lab::{Readiness, host, open_door, readiness, report_end, signal_status, supervise};
@@ -10,12 +11,13 @@ use crate::{
     keeper, node,
 };
 use dunix_lab::{
-    Grant, LINK_NETWORK, Lab, LabConfig, LabEnd, LabError, Member, NodeConfig, NodeHandle, Turn,
+    Grant, LINK_NETWORK, Lab, LabConfig, LabEnd, LabError, Member, NodeConfig, NodeHandle,
     files_directory,
 };
 use dunix_linux::signal::{take_signal, termination_signals};
 use dunix_wire::processes::processor::{Baseline, Processor};
 use sd_notify::NotifyState;
+use standby::Standby;
 use std::collections::BTreeSet;
 use std::io::IsTerminal;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
@@ -84,7 +86,9 @@ pub(super) fn be_node(file: &Path, args: &NodePlaceArgs) -> Result<u8, LabError>
         let kept = node.store.clone().map_or_else(|| files_directory(&fabric), PathBuf::from);
         up += &format!("\nthe fabric's files are kept in {}", kept.display());
     }
-    let mut turn = node.store.as_deref().map(|store| Turn::open(&node, store)).transpose()?;
+    let standby =
+        node.store.as_deref().map(|store| Standby::new(&node, store, args.fence.as_deref()));
+    let mut standby = standby.transpose()?;
     let mut config = LabConfig::of_member(Member { node, interface: args.interface.clone() });
     (config.cpus_per_node, config.memory_per_node) = (args.cpus, args.memory);
     config.outside = args.outside;
@@ -92,22 +96,32 @@ pub(super) fn be_node(file: &Path, args: &NodePlaceArgs) -> Result<u8, LabError>
     config.trusted.extend(args.trust_link.then(|| LINK_NETWORK.to_owned()));
     config.devices =
         args.device.iter().map(|path| Grant { node: None, path: path.clone() }).collect();
-    if turn.is_some() {
+    if standby.is_some() {
         Lab::rehearse(&config)?;
     }
-    let (mut early_crashes, mut failed_starts) = (0, 0);
+    let (mut early_crashes, mut failed_starts, mut yields) = (0, 0, false);
     loop {
-        match turn.take().map(|turn| standby::await_turn(turn, &name)).transpose()? {
-            Some(ControlFlow::Break(status)) => return Ok(status),
-            Some(ControlFlow::Continue(taken)) => turn = Some(taken),
-            None => {}
+        if let Some(standby) = &mut standby
+            && let ControlFlow::Break(status) = standby.await_turn(yields)?
+        {
+            return Ok(status);
         }
         let started = Instant::now();
         let ended = run_until_ended(&config, args.group, &up);
+        let own_end = match &ended {
+            // Not if somebody ended it just then: the other nodes end, too, and their ends cut it off.
+            Ok((EXIT_DUNIX, Some(LabEnd { status, .. }))) | Err(LabError::Node { status, .. }) => {
+                status.and_then(|status| u8::try_from(status).ok())
+            }
+            _ => None,
+        };
+        yields = own_end == Some(node::EXIT_YIELDS);
+        let has_crashed = yields || own_end == Some(node::EXIT_CRASHED);
+        let was_cut_off = own_end == Some(node::EXIT_CUT_OFF);
         // Its next life is asked the same again.
         config.fault = None;
         if let Err(error) = &ended
-            && may_start_again(error)
+            && (has_crashed || was_cut_off)
             && failed_starts < FAILED_STARTS_MAX
         {
             failed_starts += 1;
@@ -116,17 +130,15 @@ pub(super) fn be_node(file: &Path, args: &NodePlaceArgs) -> Result<u8, LabError>
         }
         failed_starts = 0;
         match ended? {
-            // Not if somebody ended it just then: the other nodes end, too, and their ends cut it off.
-            (EXIT_DUNIX, Some(end)) if end.status == Some(node::EXIT_CUT_OFF.into()) => {
+            _ if was_cut_off => {
                 say!(
                     "{name} was cut off from fabric {fabric}: what ran here is dead; it comes back ..."
                 );
             }
-            (EXIT_DUNIX, Some(end))
-                if end.status == Some(node::EXIT_CRASHED.into())
-                    && early_crashes < EARLY_CRASHES_MAX =>
-            {
-                early_crashes = if started.elapsed() < UP_AT_LEAST { early_crashes + 1 } else { 0 };
+            (_, Some(end)) if has_crashed && early_crashes < EARLY_CRASHES_MAX => {
+                // A cable may come and go for any time.
+                let is_early = !yields && started.elapsed() < UP_AT_LEAST;
+                early_crashes = if is_early { early_crashes + 1 } else { 0 };
                 report_end("node", &end);
                 say!("what ran on {name} is dead; it comes back ...");
             }
@@ -215,12 +227,6 @@ fn rest(node: &NodeHandle) {
             say!("dunix: the other nodes do not wait for this one: {message}");
         }
     }
-}
-
-/// Whether a start has failed for a reason that the next one need not have.
-fn may_start_again(error: &LabError) -> bool {
-    let LabError::Node { status: Some(status), .. } = error else { return false };
-    matches!(u8::try_from(*status), Ok(node::EXIT_CRASHED | node::EXIT_CUT_OFF))
 }
 
 /// Addresses of machines with other nodes, from the node's file and the command line.

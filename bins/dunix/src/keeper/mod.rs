@@ -6,7 +6,7 @@
 //! ```
 //! The last ones are files of the guests' control group.
 
-use crate::node::{EXIT_CRASHED, EXIT_CUT_OFF};
+use crate::node::{EXIT_CRASHED, EXIT_CUT_OFF, EXIT_YIELDS};
 use dunix_admin_api::{
     DESCRIPTOR_ADMIN, DESCRIPTOR_CONFIG, DESCRIPTOR_CPU, DESCRIPTOR_GUEST_DOORS, DESCRIPTOR_LEASE,
     DESCRIPTOR_LIFELINE, DESCRIPTOR_MACHINE, DESCRIPTOR_MEMORY, DESCRIPTOR_OOM,
@@ -39,14 +39,12 @@ pub fn run() -> ExitCode {
             eprintln!("dunix: the lab's owner is gone: the node ends");
             ExitCode::FAILURE
         }
-        Ok(Ending::DaemonDied(Change::Exited(status))) if status == i32::from(EXIT_CUT_OFF) => {
-            ExitCode::from(EXIT_CUT_OFF)
-        }
-        Ok(Ending::DaemonDied(Change::Exited(status))) if status == i32::from(EXIT_CRASHED) => {
-            ExitCode::from(EXIT_CRASHED)
-        }
         // It has said why.
-        Ok(Ending::DaemonDied(Change::Exited(1))) => ExitCode::FAILURE,
+        Ok(Ending::DaemonDied(Change::Exited(status)))
+            if let Ok(status @ (1 | EXIT_CUT_OFF | EXIT_YIELDS)) = u8::try_from(status) =>
+        {
+            ExitCode::from(status)
+        }
         Ok(Ending::DaemonDied(Change::Killed { signal, .. })) => {
             eprintln!("dunix: signal {signal} killed the daemon: the node ends");
             ExitCode::from(EXIT_CRASHED)

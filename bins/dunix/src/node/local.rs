@@ -3,7 +3,7 @@
 use super::{
     metrics::{self, Counts},
     overview::Local,
-    tenure::Tenure,
+    tenure::HeldTenure,
 };
 use dunix_admin_api::{
     DescriptorInfo, Event, EventKind, ExitStatus, Explanation, FRAME_BYTES_MAX, LIST_ITEMS_MAX,
@@ -40,7 +40,7 @@ pub(super) struct ThisNode {
     tree: Option<Files>,
     volumes: Volumes,
     /// Of a founder with a store.
-    tenure: Option<Tenure>,
+    tenure: Option<HeldTenure>,
 }
 
 impl ThisNode {
@@ -56,7 +56,7 @@ impl ThisNode {
         ThisNode { config, mesh, load, processes, names, tree, volumes, tenure: None }
     }
 
-    pub(super) fn with_tenure(self, tenure: Option<Tenure>) -> ThisNode {
+    pub(super) fn with_tenure(self, tenure: Option<HeldTenure>) -> ThisNode {
         ThisNode { tenure, ..self }
     }
 
@@ -189,7 +189,7 @@ impl Local for ThisNode {
             traffic: self.mesh.traffic(),
             tree_requests: self.tree.as_ref().map(Files::requests).unwrap_or_default(),
             volume_requests: volumes.map(|(volume, files)| (volume, files.requests())).collect(),
-            has_standby: self.tenure.as_ref().map(Tenure::has_standby),
+            has_standby: self.tenure.as_ref().map(HeldTenure::has_standby),
         };
         metrics::in_text(&self.node(), &counts)
     }

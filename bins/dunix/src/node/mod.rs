@@ -35,5 +35,7 @@ pub use serve::run_daemon;
 
 /// The exit status of a daemon, and of its keeper, that the others take for dead: the node may come back.
 pub const EXIT_CUT_OFF: u8 = 3;
-/// The exit status of the keeper of a daemon that a signal has killed, its own abortion too, or that has lost its store: the node may come back.
+/// The exit status of the keeper of a daemon that a signal has killed, its own abortion too: the node may come back.
 pub const EXIT_CRASHED: u8 = 4;
+/// That of a founder, and of its keeper, that has lost its store or the other nodes: another machine is to have the first try.
+pub const EXIT_YIELDS: u8 = 5;

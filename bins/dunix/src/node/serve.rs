@@ -11,7 +11,7 @@ use super::{
     place::ByLoad,
     resolver,
     rest::{self, Diary, Founder, Known, Parts},
-    tenure::Tenure,
+    tenure::HeldTenure,
     terminals::NodeTerminals,
     tree,
     volumes::{GuestMounts, among_guests, viewpoint},
@@ -181,7 +181,7 @@ async fn serve_node(start: Start) -> Result<End> {
     // What outlives the fabric.
     let store = (config.admits && config.node == config.authority)
         .then(|| Arc::new(Directory::new(tree::UPPER)) as Arc<dyn Store>);
-    let tenure = config.store.as_ref().map(|_| Tenure::begin());
+    let tenure = config.store.as_ref().map(|_| HeldTenure::begin());
     let tenure = tenure.transpose().context("the lock of the store")?;
     if config.durable {
         // Before that is promised: an earlier life may have left something to the kernel.
@@ -197,6 +197,9 @@ async fn serve_node(start: Start) -> Result<End> {
         }
         joined => joined?,
     };
+    if let Some(tenure) = tenure.clone() {
+        mesh.before_giving_up(move |loss| tenure.judge(loss));
+    }
     dunix_linux::fault::reach("join", "after");
     // What it knew is of use only if somebody has waited.
     let known = known.filter(|_| mesh.node() != config.node);
@@ -242,8 +245,10 @@ async fn serve_node(start: Start) -> Result<End> {
         Given { keeper, namespaces, kernel, pid_blocks, keepers, store: store.clone(), oom };
     let processes =
         start_processes(&config, &mesh, (&load, &volumes), given, &space, calls.clone())?;
+    let stored = tenure.clone();
     // Not before the process table is there, which ends a node that has lost a living founder.
     mesh.set_lease_holder(Box::new(move |until| {
+        let until = stored.as_ref().map_or(until, |tenure| tenure.until().min(until));
         if let Err(error) = lease.set(until) {
             tracing::error!(%error, "the keeper does not learn that the lease is renewed");
         }
@@ -330,7 +335,7 @@ async fn serve_node(start: Start) -> Result<End> {
         tree.clone(),
         volumes.clone(),
     )
-    .with_tenure(tenure);
+    .with_tenure(tenure.clone());
     let overview = Overview::start(mesh.clone(), config.nodes, Arc::new(local), processes.clone());
     let admits = config.admits;
     let volumes = (tree.clone(), volumes, mounts, machine);
@@ -346,9 +351,10 @@ async fn serve_node(start: Start) -> Result<End> {
         () = rest::deserted(&processes), if is_back => End::CutOff,
         _ = ended.recv() => End::Asked,
     };
-    if matches!(end, End::Asked) {
+    match end {
         // A keeper that is asked to end does so at once, and says nothing of why.
-        processes.shut_down();
+        End::Asked => processes.shut_down(),
+        End::CutOff => tenure.iter().for_each(HeldTenure::confirm),
     }
     mesh.stop().await;
     drop(tree);

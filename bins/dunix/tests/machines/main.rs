@@ -14,6 +14,7 @@ mod rehoming;
 mod rig;
 mod standby;
 mod starting;
+mod tenure;
 mod unmet;
 mod volumes;
 

@@ -2,33 +2,33 @@
 
 use crate::first_node::{begin_log, begin_work, check_log, end_log, end_work};
 use crate::power::ROUNDS;
-use crate::rig::{Keys, Link, Machine, Routes, disk, wait_until};
-use crate::{UP, first_line, line_of, lists, up};
+use crate::rig::{Keys, Link, Machine, Routes, disk};
+use crate::{UP, first_line, up};
 use dunix_scenarios::amount;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use std::fs::{self, File};
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-const STANDS_BY: &str = "this machine stands by";
+pub(crate) const STANDS_BY: &str = "this machine stands by";
 /// The machines that have the first node's file: where they are on a link of four, and their names.
 const HEADS: [(usize, &str); 2] = [(0, "east"), (3, "west")];
 
 /// What one of those is started with.
-struct Head<'a> {
+pub(crate) struct Head<'a> {
     link: &'a Link,
-    at: usize,
-    name: &'a str,
+    pub(crate) at: usize,
+    pub(crate) name: &'a str,
     file: String,
-    store: PathBuf,
+    pub(crate) store: PathBuf,
     /// The process whose mounts have the store.
-    mounts_of: String,
+    pub(crate) mounts_of: String,
 }
 
 impl<'a> Head<'a> {
     /// Both, with a folder of the host for a store.
-    fn both(link: &'a Link, keys: &Keys) -> [Head<'a>; 2] {
+    pub(crate) fn both(link: &'a Link, keys: &Keys) -> [Head<'a>; 2] {
         let store = disk(&link.spaces[1]).join("store");
         fs::create_dir_all(&store).expect("made");
         HEADS.map(|(at, name)| {
@@ -37,20 +37,38 @@ impl<'a> Head<'a> {
         })
     }
 
-    fn start_with(&self, options: &[&str]) -> Machine {
+    pub(crate) fn start_with(&self, options: &[&str]) -> Machine {
         let arguments = [&["node", &self.file, "--interface", "port"], options].concat();
         let variables = [("MACHINE", self.name), ("MOUNTS_OF", &self.mounts_of)];
         Machine::start_with(&self.link.spaces[self.at], &arguments, &variables)
     }
 
-    fn start(&self, until_says: &str) -> Machine {
+    pub(crate) fn start(&self, until_says: &str) -> Machine {
         let mut machine = self.start_with(&["--store", self.store.to_str().expect("plain")]);
         machine.wait_until_says(until_says);
         machine
     }
 
+    /// Has it stand by, with this script for a fence.
+    pub(crate) fn start_fencing(&self, script: &str) -> Machine {
+        let fence = format!("{}.fence", self.file);
+        // Not by this process: a child of another thread could have it open for writing when it is run.
+        let write = "printf '#!/bin/sh\\n%s\\n' \"$1\" > \"$0\" && chmod +x \"$0\"";
+        assert!(
+            Command::new("sh")
+                .args(["-c", write, &fence, script])
+                .status()
+                .expect("sh runs")
+                .success()
+        );
+        let mut machine =
+            self.start_with(&["--store", self.store.to_str().expect("plain"), "--fence", &fence]);
+        machine.wait_until_says(STANDS_BY);
+        machine
+    }
+
     /// Ends its node at this instant, and unheard.
-    fn lose(&self, machine: Machine) {
+    pub(crate) fn lose(&self, machine: Machine) {
         machine.signal_daemon(Signal::STOP);
         self.link.cut(self.at);
         drop(machine);
@@ -58,7 +76,7 @@ impl<'a> Head<'a> {
     }
 }
 
-fn await_round(machine: &Machine) {
+pub(crate) fn await_round(machine: &Machine) {
     let before = machine.dunix(&ROUNDS);
     machine.wait_until_prints(&ROUNDS, |now| now != before);
 }
@@ -239,6 +257,7 @@ fn files_get_into_a_store_and_are_not_overlooked_there() {
     one.end();
 
     let store = head.store.to_str().expect("plain");
+    assert!(refusal(&["--store", store, "--fence", "/etc/passwd"]).contains("name a program"));
     assert!(refusal(&["--store", &format!("{store}/not")]).contains("is it mounted?"));
     let said = refusal(&["--store", store]);
     let (_, advice) = said.split_once("to go on with them: ").expect(&said);
@@ -292,142 +311,4 @@ fn a_first_node_whose_store_fails_ends() {
     programs.into_iter().for_each(end_work);
     end_log(&one, log);
     [two, three, one].into_iter().for_each(Machine::end);
-}
-
-/// A CephFS with two clients, `one` and `other`, in namespaces that end when this is dropped.
-struct Ceph(Child);
-
-impl Ceph {
-    fn start(folder: &Path) -> Ceph {
-        let script = include_str!("../../../../proof/scenarios/src/ceph.sh");
-        let mut holder = Command::new("unshare");
-        holder.args([
-            "--mount",
-            "--net",
-            "--pid",
-            "--kill-child",
-            "timeout",
-            "900",
-            "sh",
-            "-c",
-            script,
-        ]);
-        holder.current_dir(folder).stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut ceph = Ceph(holder.spawn().expect("unshare starts"));
-        assert_eq!(line_of(ceph.0.stdout.as_mut()), "up\n");
-        ceph
-    }
-
-    /// Has it give up the client of the mount `one`, as an administrator may.
-    fn evict_first_client(&self, folder: &Path) {
-        let mut evict = Command::new("nsenter");
-        evict.args(["--net", "--target", &self.0.id().to_string(), "ceph", "--conf", "ceph.conf"]);
-        evict.args(["tell", "mds.a", "client", "evict"]).current_dir(folder);
-        evict.arg(format!("client_metadata.mount_point={}/one", folder.display()));
-        assert!(evict.status().expect("nsenter runs").success());
-    }
-
-    /// The host's process that serves the mount `one`.
-    fn first_client(&self) -> Pid {
-        let mut find = Command::new("pgrep");
-        find.args([
-            "--ns",
-            &self.0.id().to_string(),
-            "--nslist",
-            "net",
-            "--full",
-            "^ceph-fuse one",
-        ]);
-        let found = String::from_utf8_lossy_owned(find.output().expect("pgrep runs").stdout);
-        Pid::from_raw(found.trim().parse().expect(&found)).expect("a process")
-    }
-}
-
-impl Drop for Ceph {
-    /// The end of its input ends it.
-    fn drop(&mut self) {
-        let _ = self.0.wait();
-    }
-}
-
-/// What becomes of the first machine's client of CephFS.
-#[derive(Clone, Copy, PartialEq)]
-enum Fate {
-    /// It stands still until it is given up.
-    Silent,
-    /// So does the machine's node; then both go on.
-    Hangs,
-    /// It is given up at once.
-    Evicted,
-}
-
-fn outlive_a_client_of_ceph(fabric: &str, fate: Fate) {
-    let link = Link::new(4);
-    let keys = Keys::new(fabric, 3);
-    let ceph = Ceph::start(&keys.directory);
-    let mut heads = Head::both(&link, &keys);
-    for (head, mount) in heads.iter_mut().zip(["one", "other"]) {
-        (head.store, head.mounts_of) = (keys.directory.join(mount), ceph.0.id().to_string());
-    }
-    let (one, mut standby) = (heads[0].start(UP), heads[1].start(STANDS_BY));
-    let [two, three] = [2, 3].map(|node| up(&link, &keys, node));
-    let log = begin_log(&two, "");
-    let programs = [begin_work(&two, "--local", "one"), begin_work(&three, "--local", "two")];
-    let mark = "4711.17";
-    let script = "trap '' HUP; echo begun; while :; do :; done";
-    let mut run = two.command(&["run", "--node", "n1", "--", "sh", "-c", script, mark]);
-    let mut run = run.stdout(Stdio::piped()).spawn().expect("nsenter runs");
-    assert_eq!(first_line(&mut run), "begun\n");
-    let program = one.process(mark).expect("it runs there");
-    // Many files in one sync.
-    let unpack = "mkdir /srv/many && cd /srv/many && for i in $(seq 300); do echo $i > $i; done";
-    three.dunix(&["run", "--local", "--", "sh", "-c", unpack]);
-    await_round(&two);
-
-    let (client, since) = (ceph.first_client(), Instant::now());
-    if fate == Fate::Hangs {
-        one.signal_daemon(Signal::STOP);
-    }
-    match fate {
-        Fate::Silent | Fate::Hangs => kill_process(client, Signal::STOP).expect("alive"),
-        Fate::Evicted => ceph.evict_first_client(&keys.directory),
-    }
-    assert_eq!(run.wait().expect("wait").code(), Some(128 + 9));
-    wait_until("it computes no more", || !crate::lease::computes(program));
-    standby.wait_until_says(UP);
-    println!("the other machine is up after {:?}", since.elapsed());
-    check_log([&standby, &two, &three]);
-
-    kill_process(client, Signal::CONT).expect("alive");
-    if fate == Fate::Hangs {
-        one.signal_daemon(Signal::CONT);
-    }
-    let (status, said) = one.wait_until_ended();
-    assert!(status == Some(125) && said.contains("mount that again"), "{status:?}: {said}");
-    check_log([&standby, &two, &three]);
-    assert!(lists(&["n1", "n2", "n3"])(&standby.dunix(&["nodes", "--json"])));
-    let many = "cd /srv/many && test \"$(cat $(seq 300))\" = \"$(seq 300)\" && touch /srv/enough";
-    standby.dunix(&["run", "--local", "--", "sh", "-c", many]);
-    programs.into_iter().for_each(end_work);
-    end_log(&standby, log);
-    standby.dunix(&["volume", "fsck", "--data"]);
-    [two, three, standby].into_iter().for_each(Machine::end);
-}
-
-#[test]
-#[ignore = "needs Ceph, and waits a minute for it: part of `cargo xtask test --full`"]
-fn the_first_machine_may_lose_its_way_to_cephfs() {
-    outlive_a_client_of_ceph("ceph-lost", Fate::Silent);
-}
-
-#[test]
-#[ignore = "needs Ceph, and waits a minute for it: part of `cargo xtask test --full`"]
-fn the_first_machine_may_hang_until_cephfs_gives_it_up() {
-    outlive_a_client_of_ceph("ceph-hangs", Fate::Hangs);
-}
-
-#[test]
-#[ignore = "needs Ceph: part of `cargo xtask test --full`"]
-fn cephfs_may_evict_the_first_machine() {
-    outlive_a_client_of_ceph("ceph-evicts", Fate::Evicted);
 }
