@@ -21,6 +21,7 @@ pub mod fault;
 pub mod guest_memory;
 mod guest_plain;
 pub mod guest_space;
+pub mod heap;
 pub mod herald;
 pub mod huge_pages;
 pub mod identity;

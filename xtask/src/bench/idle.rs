@@ -139,8 +139,9 @@ fn measure_kind(binaries: &Path, kind: Kind, name: &str) -> Result<Vec<Ratio>> {
         "only {sent} bytes of {count} {name} have crossed"
     );
     let mut each = Series::new("memory of both daemons, each", "KiB");
-    each.push(memory_kib(&fabric)?.saturating_sub(before) as f64 / count as f64);
     let with = ms_a_second(&fabric)?;
+    // Now that they have come to rest.
+    each.push(memory_kib(&fabric)?.saturating_sub(before) as f64 / count as f64);
     // Daemons look at each process, too: as many, with one each.
     let homes = NODES.into_iter().cycle().take(holders.len());
     drop(holders);

@@ -6,6 +6,7 @@
 
 mod backend;
 mod extension;
+mod heap;
 mod images;
 mod limits;
 mod local;

@@ -326,6 +326,7 @@ async fn serve_node(start: Start) -> Result<End> {
     let terminals = NodeTerminals::start(config.node, processes.clone(), space.id_first)?;
     calls.set_terminals(terminals.clone());
     load.open();
+    tokio::spawn(super::heap::tend());
     let local = ThisNode::new(
         config.clone(),
         mesh.clone(),
