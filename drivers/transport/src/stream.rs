@@ -333,6 +333,12 @@ impl StreamReceiver {
         self.cell.lock().taker = Some(taker);
     }
 
+    /// Lets go of who was [set](StreamReceiver::set_taker) to take them.
+    pub fn clear_taker(&mut self) {
+        let taker = self.cell.lock().taker.take();
+        drop(taker);
+    }
+
     /// Lets the sender begin, if the stream is [held](MeshStream::hold).
     pub fn admit(&mut self) {
         let told = self.cell.lock().receiving.admit();

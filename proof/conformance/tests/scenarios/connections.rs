@@ -11,6 +11,9 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         connections_follow_who_got_them_elsewhere,
     ),
     Scenario::new("moved_connections_are_urgent_and_reset", moved_connections_are_urgent_and_reset),
+    Scenario::new("silent_connections_hear_everything", |lab| {
+        same_here(lab, include_str!("dozed.py"), "")
+    }),
     Scenario::new("who_is_his_own_client_keeps_his_buffers", |lab| {
         same_here(lab, include_str!("own_client.py"), "")
     }),

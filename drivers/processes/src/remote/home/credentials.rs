@@ -76,6 +76,16 @@ impl Author {
         *lock(&self.told) = sender.map(Box::new);
     }
 
+    /// Whether the other side has said who it is.
+    pub(crate) fn is_told(&self) -> bool {
+        lock(&self.told).is_some()
+    }
+
+    /// Whether it knows more than a new one would.
+    pub(crate) fn has_learnt(&self) -> bool {
+        self.is_told() || self.writer.as_ref().is_some_and(|it| it.known.initialized())
+    }
+
     /// Tells whether nobody has to be asked who it is.
     pub(crate) fn is_nobody(&self) -> impl Fn() -> bool + Send + Sync + use<> {
         let node = self.writer.as_ref().map(|it| Arc::downgrade(&it.node)).unwrap_or_default();

@@ -101,7 +101,11 @@ impl Hands {
     /// A socket of this daemon, which others put descriptors into.
     pub(crate) fn note_relay(&self, socket: &Arc<OwnedFd>) {
         let mut relays = lock(&self.relays);
-        relays.retain(|relay| relay.strong_count() > 0);
+        if relays.len() == relays.capacity() {
+            relays.retain(|relay| relay.strong_count() > 0);
+            let left = relays.len();
+            relays.reserve(left / 2);
+        }
         relays.push(Arc::downgrade(socket));
     }
 

@@ -8,6 +8,7 @@
 //! consumed and answered once its own are in the other socket. So it keeps its place, and what is not
 //! delivered is let go on both sides.
 
+use super::mailbox::Mailbox;
 use super::monitor::Monitor;
 use crate::node::{Node, lock};
 use crate::remote::holder::calls::outcome_of;
@@ -24,7 +25,7 @@ use dunix_wire::Topic;
 use dunix_wire::processes::{
     BorneKind, BorneMessage, CallExtra, CallOutcome, DescriptorImage, ProcessesCall,
 };
-use std::collections::BTreeMap;
+use litemap::LiteMap;
 use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Poll, Waker};
@@ -35,9 +36,9 @@ use tokio::sync::oneshot;
 const NO_RELAY: Errno = Errno::NOTCONN;
 const AGAIN_AFTER: Duration = Duration::from_millis(2);
 
-/// The relayed sockets of this node, and who is at the other end.
+/// The relayed sockets of this node.
 #[derive(Debug, Default)]
-pub(crate) struct Bearings(Mutex<BTreeMap<Ending, (NodeId, Arc<Inlet>)>>);
+pub(crate) struct Bearings(Mutex<LiteMap<Side, Mailbox<Inlet>>>);
 
 /// Takes the messages for one socket, one at a time; a further one waits.
 #[derive(Debug)]
@@ -78,8 +79,16 @@ impl Inlet {
     }
 }
 
-/// The object at the home, and whether this is the end there: a node can have both.
-type Ending = (ObjectId, bool);
+/// This node's side of a relay.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) struct Side {
+    /// That of the object at the home.
+    pub(super) serial: u64,
+    /// Who has the other one.
+    pub(super) peer: NodeId,
+    /// A node can have both.
+    pub(super) is_home: bool,
+}
 
 /// A message for a socket of this node.
 #[derive(Debug)]
@@ -97,50 +106,83 @@ pub(super) struct Message {
 #[derive(Clone)]
 pub(super) struct Bearer {
     node: Arc<Node>,
-    to: NodeId,
-    own: Ending,
+    own: Side,
 }
 
 /// The messages for a relayed socket of this node, as long as it is relayed.
 pub(super) struct Borne {
     node: Weak<Node>,
-    own: Ending,
-    messages: Arc<Inlet>,
+    own: Side,
+    /// `None` while its pump is folded.
+    messages: Option<Arc<Inlet>>,
 }
 
 impl Drop for Borne {
     fn drop(&mut self) {
-        if let Some(node) = self.node.upgrade() {
-            lock(&node.bearings.0).remove(&self.own);
+        let known = self.node.upgrade().and_then(|node| lock(&node.bearings.0).remove(&self.own));
+        if let Some(Mailbox::Open(messages)) = known {
+            messages.close();
         }
-        self.messages.close();
+        self.messages.iter().for_each(|messages| messages.close());
     }
 }
 
 impl Borne {
+    pub(super) fn side(&self) -> Side {
+        self.own
+    }
+
+    /// What sends messages the other way; `None` if the node is no more.
+    pub(super) fn bearer(&self) -> Option<Bearer> {
+        Some(Bearer { node: self.node.upgrade()?, own: self.own })
+    }
+
+    fn inlet(&mut self) -> &Inlet {
+        self.messages.get_or_insert_with(|| {
+            let open = |node: Arc<Node>| {
+                Some(lock(&node.bearings.0).get_mut(&self.own)?.open(Inlet::new).0)
+            };
+            self.node.upgrade().and_then(open).unwrap_or_else(|| Inlet::new().into())
+        })
+    }
+
     pub(super) async fn next(&mut self) -> Box<Message> {
-        self.messages.take().await
+        self.inlet().take().await
     }
 
     /// Waits as [`Borne::next`] does, but takes nothing.
     pub(super) fn poll_come(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        self.messages.0.change(|slot| {
+        self.inlet().0.change(|slot| {
             slot.pump = Some(cx.waker().clone());
             if slot.message.is_some() { Poll::Ready(()) } else { Poll::Pending }
         })
+    }
+
+    /// The same for a pump that is folded: waits until one may come.
+    pub(super) fn poll_announced(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        self.messages = None;
+        let Some(node) = self.node.upgrade() else { return Poll::Pending };
+        let is_empty = |inlet: &Inlet| inlet.0.look(|slot| slot.message.is_none());
+        lock(&node.bearings.0)
+            .get_mut(&self.own)
+            .map_or(Poll::Pending, |it| it.poll_opened(cx, is_empty))
     }
 
     /// Those of no node, and what brings this one.
     #[cfg(test)]
     pub(super) fn with(message: Message) -> (Borne, impl Future<Output = ()>) {
         let (inlet, own) =
-            (Arc::new(Inlet::new()), (ObjectId { home: NodeId(1), serial: 1 }, true));
-        let borne = Borne { node: Weak::new(), own, messages: inlet.clone() };
+            (Arc::new(Inlet::new()), Side { serial: 1, peer: NodeId(1), is_home: true });
+        let borne = Borne { node: Weak::new(), own, messages: Some(inlet.clone()) };
         (borne, async move { inlet.put(message).await })
     }
 }
 
 impl Bearer {
+    pub(super) fn node(&self) -> &Arc<Node> {
+        &self.node
+    }
+
     pub(super) fn hands(&self) -> &Arc<Hands> {
         self.node.passing.hands()
     }
@@ -153,7 +195,7 @@ impl Bearer {
         bytes: Bytes,
         descriptors: Vec<OwnedFd>,
     ) -> core::result::Result<(), ()> {
-        let Ok(mut offer) = self.node.describe_received(self.to, descriptors).await else {
+        let Ok(mut offer) = self.node.describe_received(self.own.peer, descriptors).await else {
             return stream.send(bytes).await.map_err(drop);
         };
         let (bytes, images) = (bytes.to_vec(), std::mem::take(&mut offer.descriptors));
@@ -227,24 +269,25 @@ impl Bearer {
         descriptors: Vec<DescriptorImage>,
         kind: BorneKind,
     ) -> Vec<u8> {
-        let (relay, is_home) = self.own;
+        let Side { serial, peer, is_home } = self.own;
+        let relay = ObjectId { home: if is_home { self.node.id } else { peer }, serial };
         let message = BorneMessage { relay, is_for_home: !is_home, bytes, descriptors, kind };
         dunix_wire::encode(&ProcessesCall::Bear(message))
     }
 
     async fn send(&self, body: Vec<u8>) -> Option<CallOutcome> {
-        let answer = self.node.mesh.as_ref()?.call(self.to, Topic::Processes, body, FOREVER).await;
+        let answer =
+            self.node.mesh.as_ref()?.call(self.own.peer, Topic::Processes, body, FOREVER).await;
         Some(outcome_of(answer.ok().as_deref()))
     }
 }
 
 impl Node {
-    /// What carries messages from and to a relayed socket of this node.
-    pub(super) fn bearing(self: &Arc<Node>, to: NodeId, own: Ending) -> (Bearer, Borne) {
-        let messages = Arc::new(Inlet::new());
-        lock(&self.bearings.0).insert(own, (to, messages.clone()));
-        let borne = Borne { node: Arc::downgrade(self), own, messages };
-        (Bearer { node: self.clone(), to, own }, borne)
+    /// What takes the messages for a relayed socket of this node.
+    pub(super) fn bearing(self: &Arc<Node>, own: Side) -> Borne {
+        let former = lock(&self.bearings.0).insert(own, Mailbox::Shut(Waker::noop().clone()));
+        drop(former);
+        Borne { node: Arc::downgrade(self), own, messages: None }
     }
 
     /// A peer has borne a message here.
@@ -254,10 +297,12 @@ impl Node {
         message: BorneMessage,
     ) -> CallOutcome {
         let BorneMessage { relay, is_for_home, bytes, descriptors, kind } = message;
-        let known = lock(&self.bearings.0).get(&(relay, is_for_home)).cloned();
-        let Some((_, messages)) = known.filter(|(peer, _)| *peer == from) else {
-            return failed(NO_RELAY);
-        };
+        let side = Side { serial: relay.serial, peer: from, is_home: is_for_home };
+        let is_ours = relay.home == if is_for_home { self.id } else { from };
+        let known =
+            lock(&self.bearings.0).get_mut(&side).filter(|_| is_ours).map(|it| it.open(Inlet::new));
+        let Some((messages, folded)) = known else { return failed(NO_RELAY) };
+        folded.into_iter().for_each(Waker::wake);
         let _in_hand = self.passing.hands().take();
         let descriptors = self.delivered(descriptors).await.unwrap_or_else(|error| {
             tracing::warn!(node = %self.id, %from, %error, "descriptors of a message are lost");

@@ -15,10 +15,10 @@ use dunix_linux::Errno;
 use dunix_linux::sock_diag::SocketDiag;
 use dunix_wire::processes::CallArguments;
 use dunix_wire::processes::image::RemoteKind;
+use litemap::LiteMap;
 use rustix::fs::fstat;
 use rustix::io::fcntl_dupfd_cloexec;
 use rustix::net::{AddressFamily, sockopt};
-use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex};
@@ -37,7 +37,7 @@ const LOOKS: RangeInclusive<Duration> = Duration::from_millis(2)..=Duration::fro
 
 /// The connections, by the numbers that their objects had.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Connections(Arc<Mutex<BTreeMap<u64, Connection>>>);
+pub(crate) struct Connections(Arc<Mutex<LiteMap<u64, Connection>>>);
 
 /// It is forgotten when it is neither relayed nor kept.
 #[derive(Debug)]

@@ -7,13 +7,13 @@
 //! One on which the processes of a single node made calls gets its first relay when they move.
 //! Invariant: a socket is open as long as a relay carries its bytes, somebody may still go on with it, or it has hung up and its process has it yet.
 
+use super::ancillary::Side;
 use super::connections::{self, Connected};
 use super::pipe_ends::CarriedEnd;
 use super::pump::{Ending, Relayed, Socket, relay_socket};
 use super::relay::{Relay, StandsFor};
 use crate::moving::{new_to_relay, relayable};
 use crate::node::{Node, lock};
-use crate::remote::home::credentials::Writer;
 use crate::remote::home::objects::{Object, Purpose};
 use crate::remote::home::watch::{has_hung_up, ready_now};
 use dunix_ids::{NodeId, ObjectId, Pid};
@@ -22,9 +22,9 @@ use dunix_transport::MeshStream;
 use dunix_wire::processes::image::RemoteKind;
 use dunix_wire::processes::resident::SocketImage;
 use dunix_wire::processes::{CallExtra, HaltedSocket, ProcessesAnswer, ProcessesCall};
+use litemap::LiteMap;
 use rustix::event::PollFlags;
 use rustix::io::fcntl_dupfd_cloexec;
-use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -42,25 +42,31 @@ const LOOKS_SPARED: u32 = 2;
 /// After so many there are further ones only as long as its ends talk.
 const IDLE_LOOKS_MAX: u32 = 4;
 
-/// The sockets, by the objects that they were.
+/// The sockets, by the objects that they were. A tree would stay half empty, since numbers ascend; so it is with the other tables of relays.
 #[derive(Debug, Default)]
-pub(crate) struct Carriers(Mutex<BTreeMap<u64, Carried>>);
+pub(crate) struct Carriers(Mutex<LiteMap<u64, Carried>>);
 
 #[derive(Debug)]
 struct Carried {
     /// This side's.
     relay: Arc<Relay>,
     carrier: NodeId,
-    /// Who may go on with it, once its relay has been halted.
-    heirs: Vec<NodeId>,
-    /// How often it has been.
+    /// How often its relay has been halted.
     halts: u32,
-    /// It has all that came for it, and nobody relays it.
-    complete: Option<OwnedFd>,
-    next: Next,
+    /// From then until somebody goes on with it.
+    vacancy: Option<Box<Vacancy>>,
     /// When its present relay began, and how often it was looked at since.
     since: Instant,
     looks: u32,
+}
+
+#[derive(Debug, Default)]
+struct Vacancy {
+    /// Who may go on with it.
+    heirs: Vec<NodeId>,
+    /// It has all that came for it, and nobody relays it.
+    complete: Option<OwnedFd>,
+    next: Next,
 }
 
 /// A socket whose relay runs.
@@ -84,8 +90,9 @@ pub(super) struct Carrier {
 }
 
 /// Who goes on with a socket.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 enum Next {
+    #[default]
     Unknown,
     /// He has come before the last one's relay ended.
     Come(Carrier),
@@ -94,9 +101,8 @@ enum Next {
 
 impl Carriers {
     fn begin(&self, object: u64, carrier: NodeId, relay: Arc<Relay>) {
-        let (heirs, halts, complete, next) = (Vec::new(), 0, None, Next::Unknown);
         let (since, looks) = (Instant::now(), LOOKS_SPARED);
-        let socket = Carried { relay, carrier, heirs, halts, complete, next, since, looks };
+        let socket = Carried { relay, carrier, halts: 0, vacancy: None, since, looks };
         lock(&self.0).insert(object, socket);
     }
 
@@ -117,7 +123,7 @@ impl Carriers {
             }
             Running { serial: *serial, holder: socket.carrier, age: now - socket.since, is_due }
         };
-        all.iter_mut().filter(|(_, socket)| socket.heirs.is_empty()).map(look).collect()
+        all.iter_mut().filter(|(_, socket)| socket.heirs().is_empty()).map(look).collect()
     }
 
     /// This side of a relay with a node.
@@ -132,7 +138,8 @@ impl Carriers {
     fn expect(&self, object: u64, heirs: Vec<NodeId>) -> Option<u32> {
         let mut all = lock(&self.0);
         let socket = all.get_mut(&object)?;
-        (socket.heirs, socket.halts) = (heirs, socket.halts.wrapping_add(1));
+        socket.vacancy.get_or_insert_default().heirs = heirs;
+        socket.halts = socket.halts.wrapping_add(1);
         Some(socket.halts)
     }
 
@@ -141,18 +148,16 @@ impl Carriers {
         let coming = {
             let mut all = lock(&self.0);
             let socket = all.get_mut(&object)?;
-            if let Next::Come(next) = std::mem::replace(&mut socket.next, Next::Unknown) {
+            let vacancy = socket.vacancy.as_mut()?;
+            if let Next::Come(next) = std::mem::take(&mut vacancy.next) {
                 socket.go_on(next.node);
                 return Some(next);
             }
-            if socket.heirs.is_empty() {
-                return None;
-            }
             let is_complete = halted.waiting.is_empty();
-            socket.complete =
+            vacancy.complete =
                 is_complete.then(|| fcntl_dupfd_cloexec(&halted.fd, 0).ok()).flatten();
             let (next, coming) = oneshot::channel();
-            socket.next = Next::Awaited(next);
+            vacancy.next = Next::Awaited(next);
             coming
         };
         coming.await.ok()
@@ -161,35 +166,36 @@ impl Carriers {
     /// A node goes on with a socket by this stream.
     fn claim(&self, object: u64, carrier: Carrier) {
         let (mut all, node) = (lock(&self.0), carrier.node);
-        let Some(socket) = all.get_mut(&object).filter(|socket| socket.heirs.contains(&node))
+        let Some(socket) = all.get_mut(&object).filter(|socket| socket.heirs().contains(&node))
         else {
             drop(all);
             tracing::debug!(%node, object, "a relay that nobody expects");
             return carrier.stream.reset();
         };
-        match std::mem::replace(&mut socket.next, Next::Unknown) {
+        let vacancy = socket.vacancy.get_or_insert_default();
+        match std::mem::take(&mut vacancy.next) {
             Next::Awaited(next) => {
                 socket.go_on(node);
                 // It waits as long as the socket is known.
                 let _ = next.send(carrier);
             }
-            Next::Unknown | Next::Come(_) => socket.next = Next::Come(carrier),
+            Next::Unknown | Next::Come(_) => vacancy.next = Next::Come(carrier),
         }
     }
 
     /// A socket that nobody relays now, if it has all that came for it.
     pub(crate) fn lend(&self, object: u64) -> Option<OwnedFd> {
         let all = lock(&self.0);
-        fcntl_dupfd_cloexec(all.get(&object)?.complete.as_ref()?, 0).ok()
+        fcntl_dupfd_cloexec(all.get(&object)?.vacancy.as_ref()?.complete.as_ref()?, 0).ok()
     }
 
     /// A node does not go on with a socket after its relay was halted so often. Returns whether somebody else may.
     fn leave(&self, (object, halts): (u64, u32), node: NodeId) -> bool {
         let mut all = lock(&self.0);
-        let is_it = |socket: &&mut Carried| socket.halts == halts && !socket.heirs.is_empty();
+        let is_it = |socket: &&mut Carried| socket.halts == halts && !socket.heirs().is_empty();
         let Some(socket) = all.get_mut(&object).filter(is_it) else { return false };
-        socket.heirs.retain(|heir| *heir != node);
-        let is_over = socket.heirs.is_empty();
+        socket.vacancy.iter_mut().for_each(|it| it.heirs.retain(|heir| *heir != node));
+        let is_over = socket.heirs().is_empty();
         drop(all);
         if is_over {
             self.end(object);
@@ -199,7 +205,7 @@ impl Carriers {
 
     /// Nobody has gone on with a socket for long.
     fn give_up(&self, (object, halts): (u64, u32)) {
-        let is_waiting = |socket: &Carried| socket.halts == halts && !socket.heirs.is_empty();
+        let is_waiting = |socket: &Carried| socket.halts == halts && !socket.heirs().is_empty();
         let is_over = lock(&self.0).get(&object).is_some_and(is_waiting);
         if is_over {
             tracing::debug!(object, "nobody relays a socket any more");
@@ -210,13 +216,14 @@ impl Carriers {
     /// Forgets a socket; returns whether somebody was to go on with it. Who waits for its next relay is told by that.
     pub(crate) fn end(&self, object: u64) -> bool {
         let gone = lock(&self.0).remove(&object);
-        gone.is_some_and(|socket| !socket.heirs.is_empty() || matches!(socket.next, Next::Come(_)))
+        let vacancy = gone.and_then(|socket| socket.vacancy);
+        vacancy.is_some_and(|it| !it.heirs.is_empty() || matches!(it.next, Next::Come(_)))
     }
 
     /// Forgets a socket unless somebody is to go on with it; says whether it is gone.
     fn try_end(&self, object: u64) -> bool {
         let mut all = lock(&self.0);
-        let may = all.get(&object).is_none_or(|socket| socket.heirs.is_empty());
+        let may = all.get(&object).is_none_or(|socket| socket.heirs().is_empty());
         if may {
             all.remove(&object);
         }
@@ -231,19 +238,23 @@ impl Carriers {
     /// Which sockets a node may go on with, and how often their relays were halted.
     fn expected_of(&self, node: NodeId) -> Vec<(u64, u32)> {
         let all = lock(&self.0);
-        let its = all.iter().filter(|(_, socket)| socket.heirs.contains(&node));
+        let its = all.iter().filter(|(_, socket)| socket.heirs().contains(&node));
         its.map(|(object, socket)| (*object, socket.halts)).collect()
     }
 }
 
 impl Carried {
+    fn heirs(&self) -> &[NodeId] {
+        self.vacancy.as_ref().map_or(&[], |vacancy| &vacancy.heirs)
+    }
+
     fn go_on(&mut self, node: NodeId) {
-        (self.carrier, self.heirs, self.complete) = (node, Vec::new(), None);
+        (self.carrier, self.vacancy) = (node, None);
         (self.since, self.looks) = (Instant::now(), 0);
     }
 
     fn due(&self) -> Option<Instant> {
-        let is_wanted = self.heirs.is_empty() && self.looks < LOOKS_MAX;
+        let is_wanted = self.heirs().is_empty() && self.looks < LOOKS_MAX;
         is_wanted.then(|| self.since + FIRST_LOOK * 4u32.pow(self.looks))
     }
 }
@@ -258,7 +269,7 @@ pub(crate) struct ToCarry {
 struct Kept {
     object: u64,
     relay: Arc<Relay>,
-    _end: CarriedEnd,
+    end: CarriedEnd,
     /// Without it names and options are what they are of a socket pair.
     connected: Option<Connected>,
 }
@@ -280,7 +291,7 @@ impl Node {
         let name = ObjectId { home: self.id, serial: object };
         let relay = Arc::new(Relay::new((0, 0), None, StandsFor::Carried(name)).0);
         self.homes.carriers.begin(object, carrier, relay.clone());
-        ToCarry { socket: fd.into(), kept: Kept { object, relay, _end: end, connected } }
+        ToCarry { socket: fd.into(), kept: Kept { object, relay, end, connected } }
     }
 
     /// Has a socket relayed until it ends or its process comes home, first by the stream that a node has opened; without one, whoever is
@@ -299,19 +310,21 @@ impl Node {
     /// Begins one of its relays.
     fn carry_by(self: Arc<Node>, ToCarry { socket, kept }: ToCarry, carrier: Carrier) {
         let Carrier { node, pid, stream } = carrier;
-        let (name, relay) = (ObjectId { home: self.id, serial: kept.object }, kept.relay.clone());
         kept.keep_for(Some(node));
-        let (orders, bearing) = (relay.again(), self.bearing(node, (name, true)));
+        let (relay, orders) = (kept.relay.clone(), kept.relay.again());
+        let borne = self.bearing(Side { serial: kept.object, peer: node, is_home: true });
         self.look_for_detours();
-        let writer = Some(Writer::new(self.clone(), pid));
-        relay_socket(socket, relay, stream.split(), orders, bearing, writer, move |ending| {
-            self.end_carrier(ending, node, kept)
+        let Kept { end, connected, .. } = kept;
+        relay_socket(socket, relay, stream, orders, borne, Some(pid), move |node, ending| {
+            let (object, relay) = (ending.side.serial, ending.relay.clone());
+            node.end_carrier(ending, Kept { object, relay, end, connected })
         });
     }
 
     /// Ends its relay with a node, and goes on with the next one if there is to be any.
-    async fn end_carrier(self: Arc<Node>, ending: Ending, node: NodeId, kept: Kept) {
-        let socket = match ending.conclude(self.is_closed_at(node, kept.object)).await {
+    async fn end_carrier(self: Arc<Node>, ending: Ending, kept: Kept) {
+        let is_closed = self.is_closed_at(ending.side.peer, kept.object);
+        let socket = match ending.conclude(is_closed).await {
             Ok(Relayed::Halted(halted)) => Some(halted),
             // It has ended while it was being halted: its node takes that end for the halt's.
             Ok(Relayed::Over(over)) if !self.homes.carriers.try_end(kept.object) => Some(over),

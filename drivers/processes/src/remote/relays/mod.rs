@@ -6,6 +6,7 @@
 //! - [`drain`] - what was written arrives before the writer's end is told
 //! - [`unread`] - a reader's end is known before what he has written afterwards
 //! - [`monitor`] - a small value whose changes can be waited for
+//! - [`mailbox`] - what is left for a pump that may be folded
 //! - [`promotion`] - a standard input or output gets its relay after the exec
 //! - [`filters`] - a stage of a pipeline gets relays when it moves
 //! - [`pipe_ends`] - the ends that this daemon has of relayed pipes
@@ -27,6 +28,7 @@ pub(super) mod drain;
 pub(super) mod filters;
 pub(super) mod holder_sockets;
 pub(super) mod home_sockets;
+mod mailbox;
 pub(super) mod monitor;
 pub(super) mod pipe_ends;
 pub(super) mod promotion;

@@ -18,9 +18,9 @@ struct Shared {
     past: Past,
 }
 
-/// Sorted; a tree would stay half empty, since keys ascend. What comes and goes is mostly new, and so near the end.
+/// Sorted; a tree would stay half empty, since keys ascend. What comes and goes is mostly new, and so near the end. Sockets have no links.
 #[derive(Debug, Default)]
-struct Ends(Vec<(Key, Option<Link>)>);
+struct Ends(Vec<(Key, Option<Box<Link>>)>);
 
 impl Ends {
     /// Where a key is, or else belongs.
@@ -28,7 +28,7 @@ impl Ends {
         self.0.binary_search_by_key(&key, |(key, _)| *key)
     }
 
-    fn of_file(&self, file: (u64, u64)) -> &[(Key, Option<Link>)] {
+    fn of_file(&self, file: (u64, u64)) -> &[(Key, Option<Box<Link>>)] {
         let first = Key::first_of(file);
         let rest = &self.0[self.0.partition_point(|(key, _)| *key < first)..];
         &rest[..rest.partition_point(|(key, _)| key.file() == first.file())]
@@ -115,13 +115,13 @@ impl Carried {
 
     /// What each end of a pipe is for; `None` of one whose relay has not begun.
     pub(crate) fn links(&self, file: (u64, u64)) -> Vec<Option<Link>> {
-        lock(&self.0.ends).of_file(file).iter().map(|(_, link)| link.clone()).collect()
+        lock(&self.0.ends).of_file(file).iter().map(|(_, link)| link.as_deref().cloned()).collect()
     }
 
     /// What the relays of an object do here.
     pub(crate) fn of(&self, object: ObjectId) -> Vec<Link> {
         let all = lock(&self.0.ends);
-        let links = all.0.iter().filter_map(|(_, link)| link.as_ref());
+        let links = all.0.iter().filter_map(|(_, link)| link.as_deref());
         links.filter(|link| link.object() == object).cloned().collect()
     }
 
@@ -140,7 +140,7 @@ impl Carried {
 
     fn files_with(&self, is_wanted: impl Fn(Option<&Link>) -> bool) -> Vec<(u64, u64)> {
         let all = lock(&self.0.ends);
-        let wanted = all.0.iter().filter(|(_, link)| is_wanted(link.as_ref()));
+        let wanted = all.0.iter().filter(|(_, link)| is_wanted(link.as_deref()));
         let mut files: Vec<(u64, u64)> = wanted.map(|(key, _)| key.file()).collect();
         files.dedup();
         files
@@ -157,7 +157,7 @@ impl CarriedEnd {
     pub(crate) fn link(&self, link: Link) {
         let mut all = lock(&self.all.0.ends);
         if let Ok(place) = all.place_of(self.key) {
-            all.0[place].1 = Some(link);
+            all.0[place].1 = Some(Box::new(link));
         }
     }
 }

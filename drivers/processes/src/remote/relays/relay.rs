@@ -8,6 +8,7 @@
 //! ```
 
 use super::ballast::Ballast;
+use super::mailbox::Mailbox;
 use super::monitor::Monitor;
 use super::pump::Socket;
 use crate::node::lock;
@@ -60,9 +61,9 @@ pub(crate) struct Relay {
 /// To a relay's pump, and from it.
 #[derive(Debug)]
 struct Channels {
-    orders: Arc<Queue>,
-    /// Who gets the socket when the relay has ended by [`Halt::end_for`].
-    ended: Option<oneshot::Sender<Socket>>,
+    orders: Mailbox<Queue>,
+    /// Who gets the socket when the relay has ended by [`Halt::end_for`]. Boxed: mostly nobody.
+    ended: Option<Box<oneshot::Sender<Socket>>>,
 }
 
 /// Where a relay leads, which a [shortcut](super::shortcut) changes.
@@ -187,7 +188,7 @@ struct Given {
 
 /// The pump's side of a [`Relay`]. Dropping it drops the orders that wait.
 #[derive(Debug)]
-pub(crate) struct Orders(Arc<Queue>);
+pub(crate) struct Orders(Option<Arc<Queue>>);
 
 /// While it lives, a socket's relay takes nothing.
 #[derive(Debug)]
@@ -204,10 +205,10 @@ impl Relay {
         beyond: Option<ObjectId>,
         stands_for: StandsFor,
     ) -> (Relay, Orders) {
-        let asked = Orders::new();
+        let queue = Arc::new(Orders::queue());
         let (is_done, is_asking, answers) = Default::default();
         let relay = Relay {
-            channels: Mutex::new(Channels { orders: asked.0.clone(), ended: None }),
+            channels: Mutex::new(Channels { orders: Mailbox::Open(queue.clone()), ended: None }),
             is_done,
             file,
             aim: Mutex::new(Aim {
@@ -225,7 +226,7 @@ impl Relay {
             is_asking,
             answers,
         };
-        (relay, asked)
+        (relay, Orders(Some(queue)))
     }
 
     /// It goes on where so many earlier ones end.
@@ -448,7 +449,8 @@ impl Relay {
 
     /// Gives the pump an order and waits for its answer, or its end; says whether it has answered.
     async fn order(&self, order: Order, answer: oneshot::Receiver<()>) -> bool {
-        let orders = lock(&self.channels).orders.clone();
+        let (orders, folded) = lock(&self.channels).orders.open(Orders::queue);
+        folded.into_iter().for_each(Waker::wake);
         let mut order = Some(order);
         let given = orders.until(|queue| {
             let Some(given) = queue else { return Some(Err(())) };
@@ -519,17 +521,29 @@ impl Relay {
 
     /// It has ended and is to begin anew: the side of its next pump.
     pub(crate) fn again(&self) -> Orders {
-        let asked = Orders::new();
-        lock(&self.channels).orders = asked.0.clone();
+        let queue = Arc::new(Orders::queue());
+        lock(&self.channels).orders = Mailbox::Open(queue.clone());
         self.standing.change(|it| it.course = Course::Runs);
         self.set_waiting(false);
-        asked
+        Orders(Some(queue))
+    }
+
+    /// For a pump that has [put its orders aside](Orders::put_aside): waits until there may be any.
+    pub(super) fn poll_ordered(&self, cx: &mut Context<'_>) -> Poll<()> {
+        let is_empty =
+            |queue: &Queue| queue.look(|it| it.as_ref().is_some_and(|it| it.orders.is_empty()));
+        lock(&self.channels).orders.poll_opened(cx, is_empty)
+    }
+
+    /// It has them again.
+    pub(super) fn take_up_orders(&self) -> Orders {
+        Orders(Some(lock(&self.channels).orders.open(Orders::queue).0))
     }
 
     pub(crate) fn is_done(&self) -> bool {
         // Who writes nothing more to a socket may still read from it.
-        let is_written =
-            || self.socket().is_none() && lock(&self.channels).orders.look(Option::is_none);
+        let has_ended = || matches!(&lock(&self.channels).orders, Mailbox::Open(it) if it.look(Option::is_none));
+        let is_written = || self.socket().is_none() && has_ended();
         self.is_done.load(Ordering::Acquire) || is_written()
     }
 
@@ -577,7 +591,7 @@ impl Halt {
     /// The same; the socket comes when the relay has ended, or never if that broke.
     pub(crate) fn end_for(self) -> oneshot::Receiver<Socket> {
         let (ended, socket) = oneshot::channel();
-        lock(&self.relay.channels).ended = Some(ended);
+        lock(&self.relay.channels).ended = Some(Box::new(ended));
         if self.relay.is_done() {
             drop(lock(&self.relay.channels).ended.take());
         }
@@ -598,17 +612,21 @@ impl Drop for Halt {
 }
 
 impl Orders {
-    fn new() -> Orders {
-        Orders(Arc::new(Monitor::new(Some(Given::default()))))
+    fn queue() -> Queue {
+        Monitor::new(Some(Given::default()))
+    }
+
+    fn own(&self) -> &Queue {
+        self.0.as_ref().expect("put aside only with the value")
     }
 
     pub(crate) async fn next(&mut self) -> Order {
-        self.0.until(|queue| queue.as_mut()?.orders.pop_front()).await
+        self.own().until(|queue| queue.as_mut()?.orders.pop_front()).await
     }
 
     /// Waits as [`Orders::next`] does, but takes nothing.
     pub(super) fn poll_given(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        self.0.change(|queue| match queue {
+        self.own().change(|queue| match queue {
             Some(given) if given.orders.is_empty() => {
                 *given = Given { orders: VecDeque::new(), pump: Some(cx.waker().clone()) };
                 Poll::Pending
@@ -616,11 +634,18 @@ impl Orders {
             _ => Poll::Ready(()),
         })
     }
+
+    /// They wait until the pump [takes them up](Relay::take_up_orders) again.
+    pub(super) fn put_aside(mut self) {
+        self.0 = None;
+    }
 }
 
 impl Drop for Orders {
     fn drop(&mut self) {
-        self.0.replace(None);
+        if let Some(queue) = &self.0 {
+            queue.replace(None);
+        }
     }
 }
 
@@ -664,7 +689,7 @@ mod tests {
         for _ in 0..2 * ORDERS_MAX {
             orders.next().await;
             tokio::task::yield_now().await;
-            assert!(orders.0.look(|queue| queue.as_ref().unwrap().orders.len()) <= ORDERS_MAX);
+            assert!(orders.own().look(|queue| queue.as_ref().unwrap().orders.len()) <= ORDERS_MAX);
         }
         drop(orders);
         drains.join_all().await;

@@ -1,5 +1,6 @@
 //! Streams between an object's home and the node of its holder.
 
+use super::ancillary::Side;
 use super::home_sockets::Carrier;
 use super::pipe_ends::{CarriedEnd, Link};
 use super::pump::{Ending, Relayed, receive_into, relay_socket, send_pipe};
@@ -241,19 +242,14 @@ impl Node {
             opened = self.open_relay(object, pid, direction, follows).await;
         }
         let stream = opened.unwrap_or_else(|| broken_stream(object.home));
-        let bearing = self.bearing(object.home, (object, false));
-        relay_socket(socket, relay.clone(), stream.split(), orders, bearing, None, move |ending| {
-            self.end_both(ending, object, relay, end)
+        let borne = self.bearing(Side { serial: object.serial, peer: object.home, is_home: false });
+        relay_socket(socket, relay, stream, orders, borne, None, move |node, ending| {
+            node.end_both(ending, end)
         });
     }
 
-    async fn end_both(
-        self: Arc<Node>,
-        ending: Ending,
-        object: ObjectId,
-        relay: Arc<Relay>,
-        _end: CarriedEnd,
-    ) {
+    async fn end_both(self: Arc<Node>, ending: Ending, _end: CarriedEnd) {
+        let (Side { serial, peer: home, .. }, relay) = (ending.side, ending.relay.clone());
         match ending.conclude(std::future::ready(false)).await {
             Ok(Relayed::Halted(halted)) => return relay.give_back(halted),
             Ok(Relayed::Broken(fd)) => {
@@ -266,7 +262,7 @@ impl Node {
         if relay.connection().is_some() {
             relay.linger(connections::closed(relay.file())).await;
         }
-        self.tell(object.home, &ProcessesMessage::RelayClosed { object: object.serial });
+        self.tell(home, &ProcessesMessage::RelayClosed { object: serial });
         relay.set_done();
     }
 

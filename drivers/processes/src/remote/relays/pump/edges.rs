@@ -1,4 +1,4 @@
-//! One epoll set for the pipes of all pumps. It keeps a waker for each, where the runtime would take 256 bytes.
+//! One epoll set for the pipes of all pumps, and for the sockets of those that are folded. It keeps a waker for each, where the runtime would take 256 bytes.
 //!
 //! ```text
 //! armed --epoll: it is ready--> has an edge --its pump has to wait again--> armed
@@ -69,6 +69,11 @@ impl Edges {
 impl Watched {
     pub(super) fn fd(&self) -> &OwnedFd {
         &self.fd
+    }
+
+    /// Leaves the set.
+    pub(super) fn into_fd(self) -> Arc<OwnedFd> {
+        self.fd.clone()
     }
 
     /// Its next edge is when one of these events holds, a hang-up or an error, which may be now.

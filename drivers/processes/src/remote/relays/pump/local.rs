@@ -116,6 +116,11 @@ impl Local {
         Local { fd: self.fd.clone(), end: self.end, hands: None, relay: None, writing }
     }
 
+    /// Gives that back.
+    pub(super) fn into_author(self) -> Author {
+        self.writing.map(|writing| writing.author).unwrap_or_default()
+    }
+
     pub(super) fn shared_fd(&self) -> Arc<OwnedFd> {
         Arc::clone(self.fd.get_ref())
     }
@@ -269,7 +274,7 @@ impl Local {
 
     /// Writes little pieces of a relay's socket; none while somebody has to be asked whom they are from, or the relay halts.
     pub(super) fn taker(&self, relay: &Arc<Relay>) -> Option<Arc<dyn Taker>> {
-        let is_nobody = self.writing.as_ref()?.author.is_nobody();
+        let is_nobody = self.writing.as_ref().filter(|it| !it.author.is_told())?.author.is_nobody();
         let own = self.shared_fd();
         let relay = relay.clone();
         let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;

@@ -8,10 +8,12 @@
 //! then closes its descriptor, and the writer there gets SIGPIPE as it would here.
 //! A socket whose peer is closed says so before its end of file, so that the other side hangs up at once (`POLLHUP`), or closes its connection.
 //!
-//! An idle pump has no task. A future is as large as its largest state: so what is seldom waited for is boxed.
+//! An idle pump has no task, and the two of an idle socket are [one record](folded). A future is as large as its largest state: so what is seldom waited for is boxed.
 
 mod edges;
+mod folded;
 mod local;
+mod pair;
 mod pipe_end;
 mod pipes;
 mod sockets;
@@ -43,7 +45,7 @@ pub(crate) use edges::Edges;
 pub(crate) use local::watch;
 pub(crate) use pipe_end::{PIPE_BYTES, USUAL_PIPE_BYTES};
 pub(crate) use pipes::{receive_into, send_pipe};
-pub(super) use sockets::{Ending, relay_socket};
+pub(super) use {folded::relay_socket, sockets::Ending};
 
 /// Bytes that a socket's relay has under way at a time: its process's next node is given what it has not read. Credit comes back by
 /// quarters of the window.
@@ -400,7 +402,7 @@ async fn take_in(
                 }
                 if message.sender.is_some() {
                     // It would write in this daemon's name.
-                    stream.set_taker(Arc::new(|_: &[u8]| 0_usize));
+                    stream.clear_taker();
                 }
                 if Box::pin(local.write_message(&mut message)).await.is_err() {
                     return Some(Received::ReaderGone);

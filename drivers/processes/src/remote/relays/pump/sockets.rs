@@ -1,19 +1,23 @@
-//! The two pumps of a socket. They are [`Dormant`] while nothing flows, on the runtime of who has started them.
+//! The two pumps of a socket. They have one task, on the runtime of who has started them, until they are [folded](super::folded).
 //!
-//! The relay ends with the inward one, which then waits for the other. So a relay of which one direction has ended keeps a task.
+//! The relay ends with the inward one, which then waits for the other. So a relay of which one direction has ended keeps its task.
 
+use super::edges::Watched;
 use super::local::{End, Local, READABLE};
+use super::pair::until_idle;
 use super::{
     Beside, Received, Relayed, Sending, Sent, Socket, Source, Waiting, send_from, take_in,
 };
-use crate::remote::home::credentials::{Author, Writer};
+use crate::node::Node;
+use crate::remote::home::credentials::Author;
 use crate::remote::home::watch::has_hung_up;
-use crate::remote::relays::ancillary::{Bearer, Borne};
+use crate::remote::relays::ancillary::{Bearer, Borne, Side};
 use crate::remote::relays::relay::{Course, Orders, Relay};
 use bytes::Bytes;
-use dunix_transport::dormant::{self, Dormant};
+use dunix_transport::dormant::Dormant;
 use dunix_transport::{StreamReceiver, StreamSender};
-use rustix::net::{AddressFamily, SendFlags, Shutdown, sockopt};
+use rustix::event::epoll::EventFlags;
+use rustix::net::{SendFlags, Shutdown, sockopt};
 use std::future::poll_fn;
 use std::io;
 use std::ops::ControlFlow::{Break, Continue};
@@ -25,48 +29,104 @@ use std::time::Duration;
 use tokio::io::Interest;
 use tokio::sync::oneshot;
 
-/// Begins to relay a connected socket both ways; `then` is to [conclude](Ending::conclude) that. `writer`: whom the bytes are from that come for
-/// it, at its home.
-pub(in crate::remote::relays) fn relay_socket<R: Future<Output = ()> + Send + 'static>(
-    socket: Socket,
-    relay: Arc<Relay>,
-    (sender, receiver): (StreamSender, StreamReceiver),
-    orders: Orders,
-    (bearer, borne): (Bearer, Borne),
-    writer: Option<Writer>,
-    then: impl FnOnce(Ending) -> R + Send + 'static,
-) {
-    let mut reading = match register(socket.fd) {
-        Ok(reading) => reading,
-        Err(error) => {
-            tokio::spawn(then(Ending(Err(error))));
-            return;
-        }
-    };
-    bearer.hands().note_relay(&reading.shared_fd());
-    let local = reading.written_by(Author::new(writer.filter(|_| reading.end == End::UnixSocket)));
-    reading.relay = Some(relay.clone());
-    reading.hands = Some(bearer.hands().clone());
-    let beside = Beside { local: reading, bearer: bearer.clone(), control: Vec::new() };
-    let sending = Sending { source: Source::Socket(Box::new(beside)), stream: sender };
-    let ((wanted, wants), (ended, told)) = (oneshot::channel(), oneshot::channel());
-    dormant::spawn(Outflow { sending, orders, relay: relay.clone(), wanted, ended });
-    let outgoing = Outgoing { wants, told, sent: None };
-    let intake = Intake::new(local, receiver, borne, socket.waiting, relay, outgoing);
-    let then = move |intake: Intake, ended: Received| then(Ending(Ok((intake, ended, bearer))));
-    dormant::spawn(Inflow { intake, then });
+/// Pumps that have had nothing to do for so long, or twice as long, are folded.
+const IDLE_FOR: Duration = Duration::from_millis(500);
+
+/// What is to [conclude](Ending::conclude) a relay.
+pub(in crate::remote::relays) trait Then:
+    FnOnce(Arc<Node>, Ending) -> Self::Concluded + Send + 'static
+{
+    type Concluded: Future<Output = ()> + Send + 'static;
 }
 
-fn register(fd: OwnedFd) -> io::Result<Local> {
-    // See `receive_urgent`. A process that gets this socket back brings its own choice.
-    sockopt::set_socket_oobinline(&fd, true)?;
-    let is_unix = sockopt::socket_domain(&fd) == Ok(AddressFamily::UNIX);
-    let end = if is_unix { End::UnixSocket } else { End::Socket };
-    Local::new(fd, end, READABLE | Interest::WRITABLE)
+impl<F: FnOnce(Arc<Node>, Ending) -> R + Send + 'static, R: Future<Output = ()> + Send + 'static>
+    Then for F
+{
+    type Concluded = R;
+}
+
+/// What both pumps are made of, and leave when they have nothing to do.
+pub(super) struct Parts<F> {
+    pub(super) stream: (StreamSender, StreamReceiver),
+    pub(super) relay: Arc<Relay>,
+    pub(super) borne: Borne,
+    pub(super) then: F,
+}
+
+impl<F: Then> Parts<F> {
+    /// Its socket cannot be waited for.
+    pub(super) fn fail(self, node: Arc<Node>, error: io::Error) -> F::Concluded {
+        (self.then)(node, Ending { side: self.borne.side(), relay: self.relay, how: Err(error) })
+    }
+}
+
+/// What few of them have besides.
+#[derive(Default)]
+pub(super) struct Extras {
+    /// Of the bytes that are written to the socket.
+    pub(super) author: Author,
+    /// The control data of the last ones that were read.
+    pub(super) control: Vec<u8>,
+    /// What has come by an earlier relay.
+    pub(super) brought: Vec<u8>,
+}
+
+/// Has a socket waited for that has no pumps.
+pub(super) fn watch(node: &Node, fd: Arc<OwnedFd>) -> dunix_linux::Result<Watched> {
+    node.homes.edges.watch(fd, EventFlags::IN | EventFlags::PRI)
+}
+
+/// Runs both pumps until the relay has ended; or gives back what they are made of when they are idle.
+pub(super) async fn run_pumps<F: Then>(
+    (socket, end): (Watched, End),
+    parts: Parts<F>,
+    Extras { author, control, brought }: Extras,
+) -> Option<(Watched, Parts<F>, Extras)> {
+    let (orders, bearer) = (parts.relay.take_up_orders(), parts.borne.bearer()?);
+    let node = bearer.node().clone();
+    let mut reading = match Local::new(socket.into_fd(), end, READABLE | Interest::WRITABLE) {
+        Ok(reading) => reading,
+        Err(error) => {
+            drop(orders);
+            Box::pin(parts.fail(node, error)).await;
+            return None;
+        }
+    };
+    let Parts { stream: (sender, receiver), relay, borne, then } = parts;
+    let local = reading.written_by(author);
+    (reading.relay, reading.hands) = (Some(relay.clone()), Some(bearer.hands().clone()));
+    let source = Source::Socket(Box::new(Beside { local: reading, bearer, control }));
+    let ((wanted, wants), (ended, told)) = (oneshot::channel(), oneshot::channel());
+    let sending = Sending { source, stream: sender };
+    let outflow = Outflow { sending, orders, relay: relay.clone(), wanted, ended };
+    let outgoing = Outgoing { wants, told, sent: None };
+    let intake = Intake::new(local, receiver, borne, brought, relay, outgoing);
+
+    let mut pumps = (outflow, Inflow { intake, then: (node.clone(), then) });
+    let watched = loop {
+        pumps = until_idle(pumps, IDLE_FOR).await?;
+        if let Ok(watched) = watch(&node, pumps.1.intake.local.shared_fd()) {
+            break watched;
+        }
+    };
+    let (Outflow { sending, orders, .. }, Inflow { intake, then: (_, then) }) = pumps;
+    let Intake { local, mut stream, borne, relay, .. } = intake;
+    orders.put_aside();
+    stream.clear_taker();
+    let control = match sending.source {
+        Source::Socket(socket) => socket.control,
+        Source::Pipe(..) => Vec::new(),
+    };
+    let extras = Extras { author: local.into_author(), control, brought: Vec::new() };
+    Some((watched, Parts { stream: (sending.stream, stream), relay, borne, then }, extras))
 }
 
 /// A relay that puts nothing more into its socket, or could not begin.
-pub(in crate::remote::relays) struct Ending(io::Result<(Intake, Received, Bearer)>);
+pub(in crate::remote::relays) struct Ending {
+    pub(in crate::remote::relays) side: Side,
+    pub(in crate::remote::relays) relay: Arc<Relay>,
+    how: io::Result<(Intake, Received)>,
+}
 
 impl Ending {
     /// Passes that end on, and waits for the other direction's. `is_closed`: whether the other side has ended by a close, not by shutdown(2).
@@ -74,10 +134,11 @@ impl Ending {
         self,
         is_closed: impl Future<Output = bool>,
     ) -> io::Result<Relayed> {
-        let (intake, ended, bearer) = self.0?;
+        let (intake, ended) = self.how?;
         let Intake { local, stream, borne, mut waiting, relay, mut outgoing, .. } = intake;
         let (fd, is_unix) = (local.shared_fd(), local.end == End::UnixSocket);
         let halves = if stream.is_refused() { Shutdown::Both } else { Shutdown::Write };
+        let bearer = borne.bearer();
         drop((borne, local, stream));
         let aborts = || !is_unix && sockopt::socket_linger(&fd) == Ok(Some(Duration::ZERO));
         // socket(7): a close without time to linger resets.
@@ -88,7 +149,9 @@ impl Ending {
             // Nobody takes what it sends.
             Received::Broken => outgoing.abort(),
             // Its peer only reads no more, and no end may follow.
-            Received::ReaderGone if is_unix && !has_hung_up(&fd) => bearer.bear_refusal(),
+            Received::ReaderGone if is_unix && !has_hung_up(&fd) => {
+                bearer.into_iter().for_each(Bearer::bear_refusal)
+            }
             Received::ReaderGone | Received::Halted => {}
         }
         if ended == Received::Broken && relay.is_switching() {
@@ -197,9 +260,20 @@ async fn release_writer(local: &Local) -> Option<()> {
     Some(())
 }
 
-struct Inflow<F> {
+struct Inflow<T> {
     intake: Intake,
-    then: F,
+    then: T,
+}
+
+/// Who takes over when an [`Inflow`] has ended.
+trait Concluder: Send + 'static {
+    fn take_over(self, ending: Ending) -> impl Future<Output = ()> + Send;
+}
+
+impl<F: Then> Concluder for (Arc<Node>, F) {
+    fn take_over(self, ending: Ending) -> impl Future<Output = ()> + Send {
+        (self.1)(self.0, ending)
+    }
 }
 
 /// What the pump into a socket works with.
@@ -244,11 +318,7 @@ impl Intake {
     }
 }
 
-impl<F, R> Dormant for Inflow<F>
-where
-    F: FnOnce(Intake, Received) -> R + Send + 'static,
-    R: Future<Output = ()> + Send + 'static,
-{
+impl<T: Concluder> Dormant for Inflow<T> {
     fn poll_news(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let has_news = std::mem::take(&mut self.intake.is_new)
             || self.intake.outgoing.poll_ended(cx).is_ready()
@@ -263,7 +333,8 @@ where
             self.intake.waiting.pieces.shrink_to_fit();
             return Some(self);
         };
-        Box::pin((self.then)(self.intake, ended)).await;
+        let (side, relay) = (self.intake.borne.side(), self.intake.relay.clone());
+        Box::pin(self.then.take_over(Ending { side, relay, how: Ok((self.intake, ended)) })).await;
         None
     }
 }
@@ -274,9 +345,15 @@ mod tests {
     use crate::remote::relays::ancillary::Message;
     use crate::remote::relays::relay::StandsFor;
     use dunix_ids::NodeId;
-    use dunix_transport::MeshStream;
+    use dunix_transport::{MeshStream, dormant};
     use dunix_wire::{Topic, processes::BorneKind};
     use std::os::unix::net::UnixStream;
+
+    impl Concluder for oneshot::Sender<Received> {
+        async fn take_over(self, ending: Ending) {
+            self.send(ending.how.unwrap().1).unwrap();
+        }
+    }
 
     async fn asleep() {
         while tokio::runtime::Handle::current().metrics().num_alive_tasks() > 0 {
@@ -288,7 +365,8 @@ mod tests {
     fn intake_of(
         ours: UnixStream,
     ) -> (Intake, MeshStream, oneshot::Sender<Sent>, impl Future<Output = ()>) {
-        let local = register(ours.into()).unwrap().written_by(Author::default());
+        let local = Local::new(OwnedFd::from(ours), End::UnixSocket, Interest::WRITABLE).unwrap();
+        let local = local.written_by(Author::default());
         let [mut near, mut far] = MeshStream::pair(NodeId(1), Topic::Processes);
         near.hold();
         far.hold();
@@ -306,8 +384,7 @@ mod tests {
         let (ours, theirs) = UnixStream::pair().unwrap();
         let (intake, mut far, sent, bear) = intake_of(ours);
         let (tell, ended) = oneshot::channel();
-        let then = move |_: Intake, how: Received| async move { tell.send(how).unwrap() };
-        dormant::spawn(Inflow { intake, then });
+        dormant::spawn(Inflow { intake, then: tell });
         for (count, held) in [(0, 1), (1, 2), (5000, 5002)] {
             far.send(Bytes::from(vec![0_u8; count])).await.unwrap();
             asleep().await;
