@@ -52,11 +52,9 @@ pub(super) async fn until_idle<A: Dormant, B: Dormant>(
     poll_fn(|cx| {
         // The first may use up the task's budget.
         is_swapped = !is_swapped;
-        has_worked |= if is_swapped {
-            pumps.1.advance(cx) | pumps.0.advance(cx)
-        } else {
-            pumps.0.advance(cx) | pumps.1.advance(cx)
-        };
+        for is_second in [is_swapped, !is_swapped] {
+            has_worked |= if is_second { pumps.1.advance(cx) } else { pumps.0.advance(cx) };
+        }
         match pumps {
             (Pump::Ended, Pump::Ended) => Poll::Ready(()),
             (Pump::Waits(_), Pump::Waits(_)) => loop {
