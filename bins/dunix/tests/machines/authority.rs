@@ -84,6 +84,7 @@ fn changes_are_made_once_though_the_authority_is_killed() {
 
 /// It has written data then, and not their records.
 #[test]
+#[ignore = "mostly repeats the last: part of `cargo xtask test --full`"]
 fn changes_are_made_once_though_a_durable_authority_is_killed() {
     check("durable-struck", &["--durable"], &SOME);
 }

@@ -434,6 +434,7 @@ fn a_machine_joins_by_invitation() {
 
 /// What cannot join is told why, and what to do. Each tries for a long while, so they do it at the same time.
 #[test]
+#[ignore = "waits for time-outs: part of `cargo xtask test --full`"]
 fn a_node_that_is_not_let_in_is_told_why() {
     let refused = [
         ("refused", false, "n2 of fabric refused lives already, at fe80:"),

@@ -300,7 +300,7 @@ fn a_first_node_whose_store_fails_ends() {
     let [two, three] = [2, 3].map(|node| up(&link, &keys, node));
     let log = begin_log(&two, "");
     let programs = [begin_work(&two, "--local", "one"), begin_work(&three, "--local", "two")];
-    for _ in 0..amount(2, 20) {
+    for _ in 0..amount(1, 20) {
         await_round(&two);
         let mains = one.mains(&link, 0);
         mains.fail(|| assert_eq!(one.wait_until_ended().0, Some(125)));

@@ -53,7 +53,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("owners_miss_nothing_while_they_move", |lab| remembered(lab, "meanwhile")),
     Scenario::new("leases_move", |lab| leases(lab, "moved")),
     Scenario::new("running_programs_are_not_changed", running_programs_are_not_changed),
-    Scenario::new("thousands_of_descriptors_move", |lab| thousands_move(lab, "2")),
+    Scenario::long("thousands_of_descriptors_move", |lab| thousands_move(lab, "2")),
     // So often that the daemons run out of descriptors if each move leaves relays behind.
     Scenario::long("thousands_of_descriptors_move_on", |lab| thousands_move(lab, "12")),
     Scenario::new("rights_of_threads_move", |lab| threads(lab, "moved")),
@@ -504,7 +504,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     }),
     Scenario::new("relayed_bytes_are_no_errors", |lab| odd(lab, "errors")),
     Scenario::new("streams_left_behind_do_not_seek", |lab| odd(lab, "unseekable")),
-    Scenario::new("last_changes_of_who_lets_go_move_along", |lab| {
+    Scenario::long("last_changes_of_who_lets_go_move_along", |lab| {
         parting(lab, "near pair shutdown counter flags")
     }),
     Scenario::long("any_last_change_moves_along", |lab| {

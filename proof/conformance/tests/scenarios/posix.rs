@@ -1,17 +1,17 @@
 //! Functions of POSIX and Linux, one by one, between processes on the same node and on different ones: each says in the fabric what
 //! it says on the host (`tests/programs/posix`). The program checks that its parties are where they are meant to be.
 
-use dunix_conformance::{Lab, Outcome, Scenario, Scratch, Verdict, amount, binary, is_full};
+use dunix_conformance::{Lab, Outcome, Scenario, Scratch, Verdict, binary, is_full};
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
-    Scenario::new("posix_of_processes", |lab| as_on_the_host(lab, PROCESSES, ALL, usual())),
-    Scenario::new("posix_of_streams", |lab| as_on_the_host(lab, STREAMS, ALL, usual())),
+    Scenario::new("posix_of_processes", |lab| as_on_the_host(lab, PROCESSES, usual())),
+    Scenario::new("posix_of_streams", |lab| as_on_the_host(lab, STREAMS, usual())),
     Scenario::new("posix_permissions_are_the_table", permissions_are_the_table),
     Scenario::long("posix_of_processes_started_apart", |lab| {
-        as_on_the_host(lab, PROCESSES, ALL, &[STARTED])
+        as_on_the_host(lab, PROCESSES, &[STARTED])
     }),
-    Scenario::new("posix_of_streams_started_apart", |lab| {
-        as_on_the_host(lab, STREAMS, amount(OF_EXEC, ALL), &[STARTED])
+    Scenario::long("posix_of_streams_started_apart", |lab| {
+        as_on_the_host(lab, STREAMS, &[STARTED])
     }),
 ];
 
@@ -27,21 +27,17 @@ const TOGETHER: Placing = ("together", "--local");
 const STARTED: Placing = ("started", "--spread");
 const MOVED: Placing = ("moved", "--local");
 
-const ALL: &str = "all";
-/// Cases of what an exec at another node does otherwise than a move.
-const OF_EXEC: &str = "readiness pipe_buf pipe_size pipeline_size sigpipe semaphores_over_exec";
-
 fn usual() -> &'static [Placing] {
     if is_full() { &[TOGETHER, MOVED] } else { &[MOVED] }
 }
 
-fn as_on_the_host(lab: &Lab, cases: &str, chosen: &str, placings: &[Placing]) -> Verdict {
-    let host = Scratch::new()?.script(&script("", cases, chosen, "host")?)?;
+fn as_on_the_host(lab: &Lab, cases: &str, placings: &[Placing]) -> Verdict {
+    let host = Scratch::new()?.script(&script("", cases, "host")?)?;
     if host.status != 0 {
         return Err(format!("on the host: {host}"));
     }
     placings.iter().try_for_each(|(placing, placement)| {
-        let found = lab.script(placement, &script("", cases, chosen, placing)?)?;
+        let found = lab.script(placement, &script("", cases, placing)?)?;
         says(placing, &found, &host.stdout)
     })
 }
@@ -57,20 +53,20 @@ fn permissions_are_the_table(lab: &Lab) -> Verdict {
     };
     let table: String = rows().collect();
     let before = format!("cat > rows <<'END'\n{table}END");
-    let host = Scratch::new()?.script(&script(&before, PERMISSIONS, ALL, "host")?)?;
+    let host = Scratch::new()?.script(&script(&before, PERMISSIONS, "host")?)?;
     says("host", &host, &rows().map(without_move).collect::<String>())?;
     [TOGETHER, MOVED].iter().try_for_each(|(placing, placement)| {
-        says(placing, &lab.script(placement, &script(&before, PERMISSIONS, ALL, placing)?)?, &table)
+        says(placing, &lab.script(placement, &script(&before, PERMISSIONS, placing)?)?, &table)
     })
 }
 
-/// Runs the chosen cases of a file, after some other commands. It is compiled once, not by each party.
-fn script(before: &str, cases: &str, chosen: &str, placing: &str) -> Result<String, String> {
+/// Runs the cases of a file, after some other commands. It is compiled once, not by each party.
+fn script(before: &str, cases: &str, placing: &str) -> Result<String, String> {
     let dunix = binary()?;
     Ok(format!(
         "{before}\ncat > posix.py <<'END'\n{PARTIES}{cases}main()\nEND\n\
          /usr/bin/python3 -IS -c 'import py_compile; py_compile.compile(\"posix.py\", \"posix.pyc\")'\n\
-         /usr/bin/python3 -IS $PWD/posix.pyc {placing} '{}' {chosen}",
+         /usr/bin/python3 -IS $PWD/posix.pyc {placing} '{}' all",
         dunix.display()
     ))
 }

@@ -598,7 +598,7 @@ END
     /// The same within fork(2): the child stops with its group, and not with its parent.
     children_begin_during_a_stop = concat!("cat > u.c << 'END'\n", include_str!("../../../../guest/programs/unnamed.c"), "\nEND\ncc -w -o u u.c && DUNIX_PLACE=local ./u 100; echo $?");
     /// Who is stopped for seconds while he makes a name or a number goes on as if he had not been, and other nodes find it.
-    names_outlast_long_stops = &naps(2, 6, "120 $rounds 2200 shm queue segment semaphore message");
+    names_outlast_long_stops = &naps(1, 6, "120 $rounds 2200 shm queue segment semaphore message");
     /// The same amid streams, sockets, locks and mappings.
     work_outlasts_stops = &naps(4, 40, "48 $rounds 300");
     /// sigqueue(3): all that another process sends is handled once, while threads come and go and programs start.

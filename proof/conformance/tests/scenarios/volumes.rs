@@ -30,7 +30,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("shared_volumes_move", shared_volumes_move),
     Scenario::new("a_volume_moves_while_all_use_it", a_volume_moves_while_all_use_it),
     Scenario::new("a_server_is_a_volume", a_server_is_a_volume),
-    Scenario::new("a_server_of_plan_9_is_a_volume", a_server_of_plan_9_is_a_volume),
+    Scenario::long("a_server_of_plan_9_is_a_volume", a_server_of_plan_9_is_a_volume),
     Scenario::new("a_user_mounts_a_server_for_himself", a_user_mounts_a_server_for_himself),
     Scenario::new("a_silent_file_system_holds_up_no_node", a_silent_file_system_holds_up_no_node),
     Scenario::new("servers_may_lie_and_go", servers_may_lie_and_go),
