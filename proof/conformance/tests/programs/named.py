@@ -212,6 +212,8 @@ def opens(path):
     signal.signal(signal.SIGALRM, lambda number, frame: None)
     signal.setitimer(signal.ITIMER_REAL, 0.1)
     say(name_of(os.read, os.open(path, os.O_RDONLY), 9))
+    # An interpreter that is ending has no handlers.
+    signal.setitimer(signal.ITIMER_REAL, 0)
 
 
 @case
