@@ -53,11 +53,11 @@ fn hold(lab: &Lab, node: &str, mib: u32, seconds: f32) -> Result<Outcome, String
     lab.dunix(&[place, &["python3", "-c", HOLDS, &mib, &seconds]].concat())
 }
 
-/// Five programs that are started on one node come to need more memory than it has.
+/// Five programs that are started on one node come to need more memory than it has. They grow more slowly than pages leave an overloaded machine (30 MiB/s).
 fn memory_of_all_nodes_is_used(_: &Lab) -> Verdict {
     let lab = Lab::start_limited(3, MEMORY)?;
     let outcomes: Vec<_> = thread::scope(|scope| {
-        let programs: Vec<_> = (0..5).map(|_| scope.spawn(|| hold(&lab, "", 90, 8.0))).collect();
+        let programs: Vec<_> = (0..5).map(|_| scope.spawn(|| hold(&lab, "", 90, 20.0))).collect();
         programs
             .into_iter()
             .map(|program| program.join().map_err(|_| "a panic".to_owned())?)
