@@ -12,8 +12,9 @@
 //! Which leave is the `placement` machine's to say ([`dunix_placement::leavers`], [`dunix_placement::heavy_leavers`]), whom to ask
 //! the [`Policy`](crate::Policy)'s.
 
-use crate::config::{Departure, PlaceWish, Priority, Relief};
-use crate::moving::{Area, shared_areas_of};
+mod holds;
+
+use crate::config::{Departure, PlaceWish, Relief};
 use crate::node::{Local, Node, State};
 use crate::remote::Relay;
 use dunix_ids::{NodeId, Pid};
@@ -23,6 +24,7 @@ use dunix_placement::{
 };
 use dunix_transport::beat;
 use dunix_wire::processes::{MoveRequest, MoveWish, Refusal};
+use holds::Need;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -61,12 +63,15 @@ pub(crate) struct Settled {
     pub(crate) is_pinned: bool,
     /// The node to which it could not go, and when that was found.
     pub(crate) refused: Option<(NodeId, Instant)>,
+    /// Its CPU time as user and as system when it was last asked whether it serves.
+    pub(crate) spent: [Duration; 2],
 }
 
 impl Settled {
     /// It has been made here.
     pub(crate) fn now() -> Settled {
-        Settled { since: Instant::now(), moves: 0, is_pinned: false, refused: None }
+        let (since, spent) = (Instant::now(), [Duration::ZERO; 2]);
+        Settled { since, moves: 0, is_pinned: false, refused: None, spent }
     }
 
     /// It has come, with so many such moves.
@@ -83,27 +88,6 @@ impl Settled {
     pub(crate) fn was_just_refused(&mut self, to: NodeId) -> bool {
         let is_it = |(node, at): (NodeId, Instant)| node == to && at.elapsed() < REFUSED_FOR;
         self.refused.take().is_some_and(is_it)
-    }
-}
-
-impl Node {
-    /// Whether a process has descriptors of its own here that would be slow from afar: a server that is moved
-    /// from its connections serves nobody better. So it is with CPUs that it has chosen, and with io_submit(2), which does not work from afar.
-    fn holds_to_here(&self, pid: Pid) -> bool {
-        let found = self.look(|state| {
-            let remote = state.locals.get(&pid)?.remote.snapshot();
-            Some((state.host_pid(pid)?, remote))
-        });
-        let Some((host_pid, remote)) = found else { return false };
-        let is_relayed = |number: i32| {
-            let link = crate::host::link(host_pid, &format!("fd/{number}"));
-            link.is_ok_and(|link| remote.relayed_to(&link).is_some())
-        };
-        let mut own =
-            crate::host::objects_of(host_pid).filter(|number| remote.get(*number).is_none());
-        Priority::of(host_pid).is_bound
-            || own.any(|number| !is_relayed(number))
-            || shared_areas_of(host_pid).is_ok_and(|areas| areas.iter().any(Area::is_aio_ring))
     }
 }
 
@@ -133,8 +117,9 @@ async fn who_goes_with(
     node: &Arc<Node>,
     pid: Pid,
     candidates: &[Candidate],
+    need: Need,
 ) -> Option<Vec<Candidate>> {
-    if node.holds_to_here(pid) {
+    if node.holds_to_here(pid, need) {
         return None;
     }
     let mut all = vec![pid];
@@ -144,7 +129,7 @@ async fn who_goes_with(
             tracing::debug!(%pid, %refusal, "it does not leave those with whom it shares memory");
         }
         let sharers = node.sharers_of(&[pid], BTreeMap::new()).await.ok()?;
-        if sharers.iter().any(|pid| node.holds_to_here(*pid)) {
+        if sharers.iter().any(|pid| node.holds_to_here(*pid, need)) {
             return None;
         }
         all.extend(sharers);
@@ -165,6 +150,8 @@ struct Balance {
     answered: u64,
     /// Who could not move: until when it is let alone, and for how long that is.
     alone: BTreeMap<Pid, (Instant, Duration)>,
+    /// What processes leave for in this round.
+    need: Need,
     /// How often processes were looked at.
     looks: usize,
     /// Moves, which may outlast their round; each ends with its process, and whether that has had to stay.
@@ -228,11 +215,11 @@ pub(crate) async fn run(node: Weak<Node>) {
         let has_peers = node.mesh.as_ref().is_some_and(|mesh| mesh.has_peers());
         let has_choice = has_peers && node.look(|state| !state.locals.is_empty());
         let load = if has_choice { node.policy.load() } else { None };
+        let is_short = load.is_some_and(|load| is_short_of_memory(&load, Weights::DEFAULT));
+        balance.note_need(if is_short { Need::Memory } else { Need::Speed });
         balance.follow(&node, load).await;
         match load {
-            Some(load) if is_short_of_memory(&load, Weights::DEFAULT) => {
-                balance.make_room(&node, load).await;
-            }
+            Some(load) if is_short => balance.make_room(&node, load).await,
             Some(load) if surplus(&load) > 0 => balance.round(&node, load).await,
             // What was found is of another time when there is something to do again.
             _ => balance.wanted.clear(),
@@ -254,6 +241,13 @@ fn mib(bytes: u64) -> u32 {
 }
 
 impl Balance {
+    /// When memory gets short, those are asked anew who were better off here.
+    fn note_need(&mut self, need: Need) {
+        if std::mem::replace(&mut self.need, need) == Need::Speed && need == Need::Memory {
+            self.alone.clear();
+        }
+    }
+
     async fn round(&mut self, node: &Arc<Node>, load: NodeLoad) {
         let has_arrivals = node.look(|state| state.moves.counts().1 > 0);
         let knows_relief = node.policy.knows_relief();
@@ -314,7 +308,7 @@ impl Balance {
         if !peers.any(|peer| node.policy.takes_programs(peer)) {
             return Sent::Nowhere;
         }
-        let all = who_goes_with(node, pid, candidates).await;
+        let all = who_goes_with(node, pid, candidates, self.need).await;
         let Some((programs, all)) = all.and_then(|all| Some((programs(&all)?, all))) else {
             self.let_alone(pid, now);
             return Sent::Stays;
@@ -387,7 +381,7 @@ impl Balance {
     async fn send_to(&mut self, node: &Arc<Node>, pid: Pid, to: NodeId, why: &str) {
         let sharers = node.sharers_of(&[pid], BTreeMap::new()).await;
         let is_free = sharers.is_ok_and(|sharers| {
-            !sharers.into_iter().chain([pid]).any(|pid| node.holds_to_here(pid))
+            !sharers.into_iter().chain([pid]).any(|pid| node.holds_to_here(pid, self.need))
         });
         if !is_free {
             return self.let_alone(pid, Instant::now());

@@ -52,6 +52,16 @@ pub struct Candidate {
     pub moves: u8,
 }
 
+/// Who spends one part in so many of his CPU time in the kernel does more than compute.
+const SERVING_PART: u32 = 10;
+
+/// Whether a process that has had so much CPU time as user and as system may be living on its sockets; one that has had none may.
+/// A call on a socket of another node takes some fifty times as long as one here.
+#[must_use]
+pub fn serves(user: Duration, system: Duration) -> bool {
+    system * SERVING_PART >= user + system
+}
+
 /// How long a question to another node takes on average: a wake here and one there, twice, with the way in between.
 const QUESTION: Duration = Duration::from_micros(500);
 

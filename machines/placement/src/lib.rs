@@ -34,7 +34,7 @@ mod simulation;
 mod tests;
 
 pub use balance::{
-    BALANCE_ROUND, Candidate, MOVES_PER_ROUND, follows, leave_together, leavers, questions,
+    BALANCE_ROUND, Candidate, MOVES_PER_ROUND, follows, leave_together, leavers, questions, serves,
     stands_out, surplus, waits, without,
 };
 pub use coordinates::{Coordinate, adjusted, distance};

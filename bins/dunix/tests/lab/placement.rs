@@ -113,6 +113,43 @@ fn children_that_begin_to_compute_late_are_spread_too() {
     assert!(is_spread, "{placed:?}");
 }
 
+/// Programs with an event loop and a connection leave a crowded node if they compute; a pair that talks all the time stays.
+#[test]
+fn sockets_hold_only_who_lives_on_them() {
+    const HAS_SOCKETS: &str = "
+import asyncio, socket, sys
+loop, server = asyncio.new_event_loop(), socket.create_server(('127.0.0.1', 0))
+own, other = socket.create_connection(server.getsockname()), server.accept()[0]
+";
+    let computes = format!("'computes'{HAS_SOCKETS}while True: pass");
+    let talks = format!("'talks'{HAS_SOCKETS}while True: own.send(b'x'), other.recv(1)");
+    let Some(mut lab) = start("sockets", WAITS) else { return };
+    let run = |script: &String| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_dunix"));
+        command.args(["--fabric", &lab.name, "run", "--", "/usr/bin/python3", "-c", script]);
+        command.stdin(Stdio::null()).spawn().unwrap()
+    };
+    // The first are the oldest and the smallest, and would be the first to go.
+    let mut guests: Vec<Child> = [&talks; 2].map(run).into();
+    let has_worked = |ms: u64| ms > 500;
+    let talking = || listed(&lab.name, &talks, "cpu_ms").into_values().filter(|ms| has_worked(*ms));
+    assert!(wait_until(Duration::from_secs(30), || talking().count() == 2));
+    guests.extend([&computes; 4].map(run));
+    let have_left = wait_until(Duration::from_secs(30), || {
+        let placed = nodes_of(&lab.name, &computes);
+        count(&placed, 2) + count(&placed, 3) >= 3
+    });
+    let talkers = nodes_of(&lab.name, &talks);
+    for guest in &mut guests {
+        guest.kill().unwrap();
+        guest.wait().unwrap();
+    }
+    lab.input.write_all(b"0\n").unwrap();
+    assert_eq!(lab.end(), 0);
+    assert!(have_left);
+    assert_eq!(count(&talkers, 1), 2, "{talkers:?}");
+}
+
 /// Who waits for another node's answers most of the time goes there: for files of a volume, and for a connection.
 #[test]
 fn programs_go_to_what_they_use() {

@@ -32,9 +32,10 @@ const MEMORY: &str = "256M";
 const STARTS_WITHIN: Duration = Duration::from_secs(20);
 
 /// Holds as many MiB as its first argument says after so many seconds as the second does, and three more later, when its input has ended, that they are as
-/// they were.
+/// they were. It listens, as a server does.
 const HOLDS: &str = "
-import os, sys, time
+import os, socket, sys, time
+server = socket.create_server(('127.0.0.1', 0))
 mib, seconds = int(sys.argv[1]), float(sys.argv[2])
 held = []
 for at in range(mib):

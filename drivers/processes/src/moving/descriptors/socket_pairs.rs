@@ -90,6 +90,12 @@ pub(super) fn pairs_among(sockets: &BTreeMap<u32, PairedSocket>) -> Vec<Pair> {
     sockets.iter().filter_map(pair).collect()
 }
 
+/// Whether each of these sockets is an end of a pair among them; given are the texts of their links.
+pub(crate) fn are_pairs(links: &[Vec<u8>]) -> bool {
+    let pairs = pairs_among(&peers_of(links.iter()));
+    links.iter().all(|link| pairs.iter().any(|pair| pair.has(link)))
+}
+
 /// The pairs of frozen processes that nobody else has an end of.
 #[derive(Debug, Default)]
 pub(crate) struct Pairs {
