@@ -253,14 +253,14 @@ pub const MEMORY_LIST: u32 = 1 << 16 | 217;
 /// See [`MEMORY_LIST`].
 pub const MEMORY_LIST_BYTES: usize = 8192;
 /// In [`RemoteCall::nr`]: before shmget(2), semget(2), msgget(2), mq_open(2) or mq_unlink(2), whose number is `args[0]`: `args[1]` =
-/// key or address of the name, `args[2]` = flags, `args[3]` = 1 if the caller may leave the objects that it has used, and will tell of them anew. Goes to the node that has the object. The answer is [`REMOTE_NOT`], or an errno if it cannot.
+/// key or address of the name, `args[2]` = flags. Goes to the node that has the object. The answer is [`REMOTE_NOT`], or an errno if it cannot.
 pub const IPC_GET: u32 = 1 << 16 | 29;
 /// In [`RemoteCall::nr`]: after shmget(2), semget(2) or msgget(2) at this node, whose number is `args[0]`: `args[1]` = what it returned. Also before a
 /// call on that object; `args[2]` = 1 if the kernel is to undo it when the caller ends (`SEM_UNDO`, semop(2)). The answer is
 /// [`REMOTE_NOT`]; or `ESTALE` if an object without a key has got a number that other nodes do not find, and is better made anew.
 pub const IPC_GOT: u32 = 1 << 16 | 30;
 /// In [`RemoteCall::nr`]: before a call on an object of System V IPC that this node does not have, and before each on a segment: `args[0]` as for [`IPC_GOT`], `args[1]` = the
-/// object's number, `args[3]` as for [`IPC_GET`]. Goes to the node that has it. The answer is as that of [`IPC_GET`].
+/// object's number. Goes to the node that has it. The answer is as that of [`IPC_GET`].
 pub const IPC_USE: u32 = 1 << 16 | 31;
 /// In [`RemoteCall::nr`]: before a call on a path that begins with [`NODE_DEVICES`], at `args[0]`; `args[1]` is 1 if the call looks into
 /// what that names. Goes to the node whose devices are meant. The answer is as that of [`IPC_GET`].

@@ -10,7 +10,7 @@
 
 use crate::arch::switch::{self, Clone};
 use crate::calls::locks::lease;
-use crate::calls::mm::{aio, memory};
+use crate::calls::mm::{aio, ipc, memory};
 use crate::doorbell::{ring, ring_raw, slot_at};
 use crate::park;
 use crate::process::{Process, set_has_connections};
@@ -160,6 +160,7 @@ fn restore_process(process: &Process, high: Option<&High>, hosts_vdso: u64) -> R
     }
     baseline::arrive(header.flags & KEEPS_BASELINE != 0);
     process.grants.forget_all();
+    ipc::arrive();
     fast::note_clock();
     filter::note_wide();
     signal::install()?;

@@ -15,6 +15,7 @@
 use crate::arch::gadget::{self, ANEW, NOT_BEGUN, Request};
 use crate::calls::io::remote::{self, Attempt};
 use crate::calls::io::{append, copy, terminal};
+use crate::calls::mm::ipc;
 use crate::calls::net::socket;
 use crate::calls::time::poll;
 use crate::calls::time::timeouts::{self, Limit};
@@ -163,6 +164,8 @@ pub(crate) unsafe fn step(
     let parks = park::count();
     let at_home = if remote::takes(thread, request.nr, &request.args) {
         Some(remote::attempt(thread, request.mask, request.nr, request.args))
+    } else if ipc::names_object(request.nr, request.args) {
+        Some(ipc::reach(thread, request.mask, request.nr, request.args))
     } else {
         socket::ask_connection(thread, request.mask, request.nr, request.args)
     };

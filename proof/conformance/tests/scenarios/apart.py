@@ -29,6 +29,29 @@ def numbers():
     print(LIBC.semctl(semaphores, 0, GETVAL), LIBC.msgrcv(queue, message, 4, 0, 0o4000), message.raw[8:], ctypes.string_at(LIBC.shmat(segment, None, 0)), flush=True)
     print(removes(queue)(), LIBC.msgctl(queue, IPC_RMID, None), LIBC.semctl(semaphores, 0, IPC_RMID), LIBC.shmctl(segment, IPC_RMID, None))
 
+def threads():
+    """svipc(7): threads of one process use objects that were made at different nodes, and wait for them at the same time."""
+    def made(make):
+        told, telling = os.pipe()
+        if os.fork() == 0: move(os.getpid()), os.write(telling, struct.pack('i', make())), os._exit(0)
+        return os.wait() and struct.unpack('i', os.read(told, 4))[0]
+    def change(by): return LIBC.semop(semaphores, struct.pack('Hhh', 0, by, 0), 1)
+    def receive(): return LIBC.msgrcv(queue, message := ctypes.create_string_buffer(12), 4, 0, 0), message.raw[8:]
+    queue = made(lambda: LIBC.msgget(IPC_PRIVATE, 0o600))
+    move()
+    semaphores = made(lambda: LIBC.semget(IPC_PRIVATE, 1, 0o600))
+    sends = elsewhere(lambda _: [LIBC.msgsnd(queue, struct.pack('q4s', 1, b'sent'), 4, 0) for _ in range(3)])
+    raises = elsewhere(lambda _: change(1))
+    with ThreadPoolExecutor(2) as pool:
+        received = pool.submit(lambda: [receive() for _ in range(3)])
+        print([(change(2), change(-2)) for _ in range(3)], flush=True)
+        lowered = pool.submit(change, -1)
+        print(raises(0)(), lowered.result(), flush=True)
+        timed = pool.submit(lambda: (LIBC.semtimedop(semaphores, struct.pack('Hhh', 0, -1, 0), 1, struct.pack('qq', 0, 400_000_000)), ctypes.get_errno()))
+        print(timed.result(), flush=True)
+        print(sends(0)(), received.result())
+    print(LIBC.msgctl(queue, IPC_RMID, None), LIBC.semctl(semaphores, 0, IPC_RMID))
+
 def segments():
     """shmop(2): a number leads to its segment after that has moved with who has it attached."""
     def write(segment): return ctypes.memmove(LIBC.shmat(segment, None, 0), b'there', 5) != 0

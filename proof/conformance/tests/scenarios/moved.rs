@@ -206,6 +206,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("full_terminals_hold_up_no_node", |lab| interrupted(lab, "floods")),
     Scenario::new("masters_signal_from_afar", |lab| interrupted(lab, "masters")),
     Scenario::new("numbers_of_ipc_count_everywhere", |lab| apart(lab, "numbers")),
+    Scenario::new("threads_use_ipc_of_several_nodes", |lab| apart(lab, "threads")),
     Scenario::new("numbers_lead_to_segments_that_have_moved", |lab| apart(lab, "segments")),
     Scenario::new("who_attaches_stays_with_his_semaphores", |lab| apart(lab, "attachers")),
     Scenario::new("makers_of_ipc_take_turns", |lab| apart(lab, "makers")),

@@ -105,9 +105,6 @@ impl Node {
         if asked.nr == IPC_USE && self.has_segment(&Wanted::numbered(asked.args)?) {
             return Ok(Turn::Local);
         }
-        if matches!(asked.nr, IPC_GET | IPC_USE) && asked.args[3] == 1 {
-            self.forget_numbers(pid);
-        }
         if asked.nr == IPC_GET {
             let wanted = match Wanted::queue(memory, asked.args)? {
                 Some(queue) => queue,

@@ -5,8 +5,8 @@
 //!  shmget(2), semget(2), msgget(2), mq_open(3), mmap(2)
 //!       --> founder: who keeps it? --another node--> the process moves, and makes its call there
 //! ```
-//! The number of a System V object tells at which node it was made, and who uses one goes there. He stays from then on, until he uses one of another node and his shim
-//! says that he may leave. Segments that are attached move with all who have them, as mapped files do. Who has a message queue open stays,
+//! The number of a System V object tells at which node it was made, and who uses one goes there. He stays from then on, until he needs something of another node.
+//! Threads that need different nodes have turns. Segments that are attached move with all who have them, as mapped files do. Who has a message queue open stays,
 //! so these are all made at one node.
 
 use super::numbering::{MakersTurn, is_number_of, number_next};
@@ -44,6 +44,10 @@ const PRIVATE: i32 = 0;
 /// How long a process tries to go while something passing is in the way, such as another move.
 pub(crate) const GOES_WITHIN: Duration = Duration::from_secs(10);
 pub(super) const GOES_AGAIN_AFTER: Duration = Duration::from_millis(5);
+/// How long a process stays for one thread's object before it goes to another's. Both may wait for hours, and each turn is a move.
+const THREADS_TURN: Duration = Duration::from_millis(100);
+/// How long after an arrival the thread has made its call for which the process has come.
+const TOLD_WITHIN: Duration = Duration::from_millis(2);
 /// How often the keeper is asked for anew: what had the key may have been removed there.
 const TURNS_MAX: usize = 3;
 
@@ -58,6 +62,10 @@ pub(crate) struct IpcUse {
     numbers: Vec<(IpcKind, i32)>,
     /// There are more than [`NUMBERS_MAX`].
     are_more: bool,
+    /// It has asked for something of another node, and gives them up for that: its shim finds their objects again.
+    is_leaving: bool,
+    /// The thread that has got the first of them, and when.
+    first_user: Option<(Pid, Instant)>,
     /// Sets of semaphores in which the kernel undoes something when it ends (`SEM_UNDO`, semop(2)). That outlasts an exec, and is not a child's.
     undoing: BTreeSet<i32>,
 }
@@ -104,10 +112,12 @@ const NUMBERS_MAX: usize = 64;
 impl IpcUse {
     /// What keeps it here, such as a number that means nothing elsewhere; `attached`: segments that would go with it.
     pub(crate) fn bond(&self, attached: &[i32]) -> Option<Bond> {
-        if self.are_more || self.has_undoing() {
+        if self.are_more && !self.is_leaving || self.has_undoing() {
             return Some(Bond::Lasting);
         }
-        let goes = |kind, number| kind == IpcKind::SharedMemory && attached.contains(&number);
+        let goes = |kind, number| {
+            self.is_leaving || kind == IpcKind::SharedMemory && attached.contains(&number)
+        };
         let mut numbers = self.numbers.iter().copied();
         match numbers.find(|&(kind, number)| !goes(kind, number) && exists(kind, number)) {
             Some((kind, number)) => Some(Bond::Object(kind, number)),
@@ -142,7 +152,12 @@ impl IpcUse {
         self.undoing.iter().any(|number| exists(IpcKind::Semaphores, *number))
     }
 
-    /// It has a new program, or will tell of each object anew before it uses that.
+    /// Until when a thread waits before it takes its process away from what another one uses.
+    fn turn_of_other(&self, tid: Pid) -> Option<Instant> {
+        self.first_user.filter(|(user, _)| *user != tid).map(|(_, since)| since + THREADS_TURN)
+    }
+
+    /// It has a new program.
     pub(crate) fn forget_numbers(&mut self) {
         *self = IpcUse { undoing: std::mem::take(&mut self.undoing), ..IpcUse::default() };
     }
@@ -180,6 +195,7 @@ impl IpcUse {
         let Some(number) = number.filter(|number| !self.numbers.contains(&(kind, *number))) else {
             return;
         };
+        self.first_user.get_or_insert_with(|| (tid, Instant::now()));
         if self.numbers.len() == NUMBERS_MAX && !self.are_more {
             self.numbers.retain(|&(kind, number)| exists(kind, number));
         }
@@ -404,11 +420,6 @@ impl Node {
         self.with_ipc(pid, |ipc| ipc.ask(tid, Ask { makes, due: wanted.ipc_name(), _turn: turn }));
     }
 
-    /// It will tell of each object anew before it uses that.
-    pub(crate) fn forget_numbers(&self, pid: Pid) {
-        self.with_ipc(pid, IpcUse::forget_numbers);
-    }
-
     /// It has learnt it, or has not. `args`: the number of the system call, what that returned, and whether something is to be undone.
     /// `ESTALE`: he is to make it anew, for nobody else has heard of it and other nodes would not find it.
     pub(crate) fn note_number(&self, (pid, tid): (Pid, Pid), args: [u64; 5]) -> Result<()> {
@@ -437,6 +448,9 @@ impl Node {
     ) -> Result<u64> {
         self.begin_exchange(pid, |node, ticket, cancelled| async move {
             let wanted = Arc::new(wanted);
+            if let Wanted::Numbered(IpcKind::Semaphores | IpcKind::Queue, _) = *wanted {
+                node.await_turn((pid, tid), &cancelled).await?;
+            }
             if !matches!(*wanted, Wanted::Object { .. }) {
                 node.go_to_keeper(pid, &wanted, &cancelled).await?;
             } else if let Err(errno) = node.go_to_get((pid, tid), &wanted, &cancelled).await {
@@ -452,6 +466,23 @@ impl Node {
             let value = mapped.unwrap_or(REMOTE_NOT);
             Ok((node.id, CallOutcome { value, ..CallOutcome::default() }, Vec::new()))
         })
+    }
+
+    /// Waits while it is another thread's turn at this node's objects.
+    async fn await_turn(&self, (pid, tid): (Pid, Pid), cancelled: &Notify) -> Result<()> {
+        // The other one tells of itself in the instant in which both have arrived.
+        let since = self.look(|state| Some(state.locals.get(&pid)?.settled.since));
+        let wait = async {
+            tokio::time::sleep_until((since? + TOLD_WITHIN).into()).await;
+            let until = self.with_ipc(pid, |ipc| ipc.turn_of_other(tid))??;
+            tokio::time::sleep_until(until.into()).await;
+            Some(())
+        };
+        tokio::select! {
+            biased;
+            () = cancelled.notified() => Err(Errno::INTR),
+            _ = wait => Ok(()),
+        }
     }
 
     /// Brings a process to the node that has what it wants, which may itself be moving; ends without an error if that is here.
@@ -522,6 +553,7 @@ impl Node {
         if self.stays(pid, to) {
             return Ok(false);
         }
+        self.with_ipc(pid, |ipc| ipc.is_leaving = true);
         // Its memory is spread first: a try that fails for that would answer who asks again.
         let wish = MoveWish { no_wait: true, company: Company::Few, ..MoveWish::default() };
         let going = async {

@@ -9,11 +9,13 @@ use crate::calls::task::by_pid::from_host;
 use crate::calls::{Answer, blocking_here};
 use crate::guest::{self, GuestAddr};
 use crate::host;
+use crate::park;
 use crate::process::has_daemon;
 use crate::thread::Thread;
 use core::sync::atomic::{AtomicU64, Ordering};
 use dunix_guest_abi::doorbell::{IPC_GET, IPC_GOT, IPC_USE};
 use dunix_guest_abi::proc_text::{IPC_LINE_BYTES, ipc_line};
+use dunix_shim_core::signal::SigSet;
 use dunix_shim_core::{Errno, nr};
 
 /// Commands that all three kinds of objects have.
@@ -52,7 +54,7 @@ pub(crate) fn get(thread: &Thread, context: &Context, number: u64, args: [u64; 6
     let say = |wish, args| remote::use_name(thread, context.mask, wish, args);
     let mut remakes = 0;
     loop {
-        if let Attempt::Ended(result) = say(IPC_GET, [number, args[0], flags, let_go(), 0]) {
+        if let Attempt::Ended(result) = say(IPC_GET, [number, args[0], flags, 0, 0]) {
             return Answer::Return(result);
         }
         // SAFETY: the guest's own call.
@@ -77,15 +79,9 @@ static TOLD: [AtomicU64; 16] = [const { AtomicU64::new(0) }; 16];
 /// The same of sets of semaphores in which something is to be undone, each with the process that has told: a child has to do so anew.
 static UNDOING: [AtomicU64; 16] = [const { AtomicU64::new(0) }; 16];
 
-/// Forgets what the daemon has been told, unless another thread may be waiting for one of these objects: 1 then.
-fn let_go() -> u64 {
-    let mut threads = 0;
-    Thread::for_each(|_| threads += 1);
-    if threads > 1 {
-        return 0;
-    }
+/// The process has come to another node, whose daemon has been told nothing.
+pub(crate) fn arrive() {
     TOLD.iter().for_each(|told| told.store(0, Ordering::Relaxed));
-    1
 }
 
 /// Whether it is a semop(2) of which something is to be undone when the process ends.
@@ -132,6 +128,11 @@ fn control(giver: u64, id: u64, command: u64) -> Result<u64, Errno> {
     unsafe { host::call(number, args) }
 }
 
+/// Whether a call names an object, and so is for one node's kernel.
+pub(crate) fn names_object(number: u64, args: [u64; 6]) -> bool {
+    has_daemon() && giver_of(number, args).is_some()
+}
+
 /// Before a call on an object whose number the process may have from anybody: goes to its node, and stays there until it needs another. An answer
 /// ends the call.
 pub(crate) fn follow(
@@ -140,7 +141,20 @@ pub(crate) fn follow(
     number: u64,
     args: [u64; 6],
 ) -> Option<Answer> {
-    let giver = giver_of(number, args).filter(|_| has_daemon())?;
+    let is_segment = giver_of(number, args).filter(|_| has_daemon())? == nr::SHMGET;
+    let before = is_segment.then(shared_memory::departures);
+    if let Attempt::Ended(result) = reach(thread, context.mask, number, args) {
+        return Some(Answer::Return(result));
+    }
+    if shared_memory::departures() != before? {
+        return Some(Answer::Return(NOT_BEGUN));
+    }
+    before.filter(|_| number == nr::SHMAT).map(|before| attach(args, before))
+}
+
+/// Goes to the node of the object that a call names; also after each move during the call, which another thread may have asked for.
+pub(crate) fn reach(thread: &Thread, mask: SigSet, number: u64, args: [u64; 6]) -> Attempt {
+    let Some(giver) = giver_of(number, args) else { return Attempt::Here(0) };
     let id = u64::from(host::uint_arg(args[0]));
     let at = host::to_usize(id) % TOLD.len();
     let (told, entry) = (&TOLD[at], giver << 32 | id);
@@ -149,30 +163,30 @@ pub(crate) fn follow(
     // A segment leaves with those who have it attached: the daemon is asked each time.
     let moves = giver == nr::SHMGET;
     if told.load(Ordering::Relaxed) == entry && !undoes && !moves {
-        return None;
+        return Attempt::Here(0);
     }
-    let say = |wish, may_leave| {
-        remote::use_name(thread, context.mask, wish, [giver, id, undoes.into(), may_leave, 0])
-    };
-    let before = shared_memory::departures();
-    // The daemon does not see into a namespace of the caller's own.
-    if (moves || !is_here(giver, id))
-        && let Attempt::Ended(result) = say(IPC_USE, let_go())
-        && (result == NOT_BEGUN || !is_here(giver, id))
-    {
-        return Some(Answer::Return(result));
-    }
-    // It may have moved meanwhile.
-    if is_here(giver, id) && matches!(say(IPC_GOT, 0), Attempt::Here(_)) {
-        told.store(entry, Ordering::Relaxed);
-        if undoes {
+    let say = |wish| remote::use_name(thread, mask, wish, [giver, id, undoes.into(), 0, 0]);
+    loop {
+        // The daemon does not see into a namespace of the caller's own.
+        if (moves || !is_here(giver, id))
+            && let Attempt::Ended(result) = say(IPC_USE)
+            && (result == NOT_BEGUN || !is_here(giver, id))
+        {
+            return Attempt::Ended(result);
+        }
+        let parks = park::count();
+        let is_told = is_here(giver, id) && matches!(say(IPC_GOT), Attempt::Here(_));
+        if park::count() != parks {
+            continue;
+        }
+        if is_told {
+            told.store(entry, Ordering::Relaxed);
+        }
+        if is_told && undoes {
             undoing.store(own, Ordering::Relaxed);
         }
+        return Attempt::Here(0);
     }
-    if moves && shared_memory::departures() != before {
-        return Some(Answer::Return(NOT_BEGUN));
-    }
-    (number == nr::SHMAT).then(|| attach(args, before))
 }
 
 /// shmat(2) of a segment that no move was copying after the departures `before`; one that begins after the attachment takes the caller along.

@@ -13,7 +13,7 @@
 
 pub(crate) mod aio;
 pub(crate) mod fence;
-pub(super) mod ipc;
+pub(crate) mod ipc;
 pub(crate) mod memory;
 pub(crate) mod mempolicy;
 pub(super) mod pi_futex;

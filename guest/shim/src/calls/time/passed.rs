@@ -12,7 +12,7 @@ use super::{poll, timed, timeouts};
 use crate::arch::frame::Context;
 use crate::arch::gadget::{self, ANEW, NOT_BEGUN};
 use crate::calls::io::terminal;
-use crate::calls::mm::{memory, shared_memory, spread};
+use crate::calls::mm::{ipc, memory, shared_memory, spread};
 use crate::calls::net::socket;
 use crate::calls::{Answer, conclude, handle_with};
 use crate::fast;
@@ -121,7 +121,7 @@ pub(crate) fn before(thread: &Thread, context: &mut Context) {
 /// Takes a call out of the stub whose object has stayed behind in a move since `parks` was
 /// [counted](park::count): it is no call for this node's kernel any more. The guest makes it anew. So it does with a
 /// mapping that is shared: others may have the file mapped at another node than this; with a datagram to a port that this
-/// node knows nothing of; and with what only a connection itself understands, of which the bytes are relayed now.
+/// node knows nothing of; with a call on an object of System V IPC; and with what only a connection itself understands, of which the bytes are relayed now.
 pub(crate) fn leave_if_remote(thread: &Thread, context: &mut Context, parks: u64) -> bool {
     let remote = &thread.process().remote;
     let (number, args) = context.call();
@@ -133,6 +133,7 @@ pub(crate) fn leave_if_remote(thread: &Thread, context: &mut Context, parks: u64
         nr::MADVISE => memory::collapses_early(args),
         nr::MREMAP => !memory::is_plain_remap(args),
         _ if poll::is_one(number) => poll::has_remote(thread, number, args),
+        _ if ipc::names_object(number, args) => true,
         nr::CLOSE_RANGE => !remote.is_empty(),
         _ => {
             [first, second, third]
