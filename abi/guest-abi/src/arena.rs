@@ -73,6 +73,8 @@ pub struct NodeFacts {
     pub has_spread_files: AtomicU32,
     /// Not 0: this node's kernel has been told a symbolic link whose text [may be another node's](crate::tree::may_be_far).
     pub has_far_links: AtomicU32,
+    /// Bytes that the node's programs may use together; 0: all that its machine has.
+    pub memory_limit: AtomicU64,
     /// No relay reads a pipe with a higher number here (`st_ino`), or is about to.
     pub last_relayed_pipe: AtomicU64,
     /// Pipes and socket pairs that have come from another node with their processes, and keep the number (`st_ino`, stat(2)) that

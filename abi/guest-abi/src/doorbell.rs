@@ -187,6 +187,8 @@ pub const PROC_LISTS: [&str; 9] = [
 ];
 /// The name below `/proc` of what tells of processors. [`PROCESS_FILES`] has it without what the node's baseline hides.
 pub const PROC_PROCESSORS: &str = "cpuinfo";
+/// The same of memory, which it has within [the node's limit](crate::arena::NodeFacts::memory_limit).
+pub const PROC_MEMORY: &str = "meminfo";
 /// What a descriptor of another process stands for: `a1` = its PID, `a2` = the descriptor, `a3` = `*mut [u8]`, `a4` = its length. Writes
 /// x86-64's `struct stat`, then the text of the descriptor's link, and returns how many bytes; 0: its path in `/proc` tells.
 pub const OP_DESCRIBE: u64 = 60;

@@ -62,6 +62,8 @@ pub struct ProcessesConfig {
     pub devices: Vec<(u32, u32)>,
     /// This node's number for the guests' uid and gid 0.
     pub ids_base: u32,
+    /// Bytes of memory that the guests may use together; `None`: all that the machine has.
+    pub memory_limit: Option<u64>,
     /// The file of the guests' control group that counts kills for want of memory (`oom_kill`).
     pub memory_events: Option<std::fs::File>,
     /// Where images go.

@@ -109,6 +109,7 @@ impl Processes {
         }
         let arena = slots::SlotArena::new(config.node, config.shim)?;
         arena.tell_processor(config.baseline)?;
+        arena.limit_memory(config.memory_limit);
         for (own, shown) in &config.devices {
             arena.share_device(*own, *shown)?;
         }

@@ -98,6 +98,15 @@ impl SlotArena {
         Ok(())
     }
 
+    /// Publishes how many bytes of memory programs may use together.
+    pub(crate) fn limit_memory(&self, bytes: Option<u64>) {
+        self.0.facts.memory_limit.store(bytes.unwrap_or(0), Ordering::Relaxed);
+    }
+
+    pub(crate) fn memory_limit(&self) -> Option<u64> {
+        Some(self.0.facts.memory_limit.load(Ordering::Relaxed)).filter(|bytes| *bytes != 0)
+    }
+
     /// Whatever was granted for flock(2) is to be asked for again.
     pub(crate) fn recall_locks(&self) {
         self.0.facts.lock_epoch.fetch_add(1, Ordering::SeqCst);

@@ -279,7 +279,7 @@ table! {
     96 GETTIMEOFDAY Native, "cannot block; no name of a process";
     97 GETRLIMIT Native, "cannot block; no name of a process";
     98 GETRUSAGE Trap, "children are the fabric's";
-    99 SYSINFO Native, "cannot block; no name of a process";
+    99 SYSINFO Trap, "a node may have a part of its machine's memory";
     100 TIMES Trap, "children are the fabric's";
     101 PTRACE Trap, "the target is a process of the fabric";
     102 GETUID Native, "identity is the host kernel's, inside the guest's user namespace";

@@ -460,6 +460,7 @@ fn start_processes(
         root: Vec::new(),
         devices,
         ids_base: space.id_first,
+        memory_limit: config.memory,
         memory_events: Some(oom),
         policy: Arc::new(ByLoad::new(config.node, load.clone(), volumes.clone(), config.spread)),
         extension: calls,

@@ -12,6 +12,7 @@
 mod compose;
 mod descriptors;
 mod lists;
+mod memory;
 mod onlooker;
 mod place;
 mod volume;

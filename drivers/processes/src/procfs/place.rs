@@ -7,7 +7,7 @@
 //! Each time that a file is looked up its number has another serial, so that each open has an inode, and with it a text,
 //! of its own.
 
-use dunix_guest_abi::doorbell::{PROC_LISTS, PROC_PROCESSORS, PROCESS_FILES};
+use dunix_guest_abi::doorbell::{PROC_LISTS, PROC_MEMORY, PROC_PROCESSORS, PROCESS_FILES};
 use dunix_ids::{Ino, Pid};
 use dunix_wire::files::Kind;
 
@@ -65,6 +65,8 @@ pub(super) enum What {
     List(usize),
     /// [`PROC_PROCESSORS`].
     Processors,
+    /// [`PROC_MEMORY`].
+    Memory,
     Process,
     Thread,
     Tasks,
@@ -114,6 +116,7 @@ impl Place {
             7 => What::Info(middle),
             8 => What::Namespaces,
             9 => What::Processors,
+            10 => What::Memory,
             code => below(code, LINK_CODES, LINKS.len())
                 .map(What::Link)
                 .or_else(|| below(code, LIST_CODES, PROC_LISTS.len()).map(What::List))
@@ -127,7 +130,11 @@ impl Place {
     pub(super) fn ino(self, serial: u64) -> Ino {
         let middle = match self.what {
             What::Descriptor(number) | What::Info(number) => u64::from(number),
-            What::File(_) | What::ThreadFile(_) | What::List(_) | What::Processors => serial,
+            What::File(_)
+            | What::ThreadFile(_)
+            | What::List(_)
+            | What::Processors
+            | What::Memory => serial,
             _ => 0,
         };
         let code = match self.what {
@@ -141,6 +148,7 @@ impl Place {
             What::Info(_) => 7,
             What::Namespaces => 8,
             What::Processors => 9,
+            What::Memory => 10,
             What::List(index) => LIST_CODES + index as u64,
             What::Link(index) => LINK_CODES + index as u64,
             What::File(index) => FILE_CODES + index as u64,
@@ -161,6 +169,7 @@ impl Place {
         let descriptor = || number().filter(|number| *number < 1 << MIDDLE_BITS);
         let (what, id) = match self.what {
             What::Root if name == PROC_PROCESSORS => (What::Processors, self.id),
+            What::Root if name == PROC_MEMORY => (What::Memory, self.id),
             What::Root => {
                 match PROC_LISTS.iter().position(|it| it.rsplit('/').next() == Some(name)) {
                     Some(index) => (What::List(index), self.id),
@@ -187,6 +196,7 @@ impl Place {
             What::Descriptor(_)
             | What::List(_)
             | What::Processors
+            | What::Memory
             | What::Info(_)
             | What::Link(_)
             | What::File(_)
@@ -203,7 +213,7 @@ impl Place {
             What::Root | What::Process | What::Thread | What::Tasks => (Kind::Directory, 0o555),
             What::Descriptors | What::Infos => (Kind::Directory, 0o500),
             What::Namespaces => (Kind::Directory, 0o511),
-            What::List(_) | What::Processors => (Kind::File, 0o444),
+            What::List(_) | What::Processors | What::Memory => (Kind::File, 0o444),
             What::Info(_) => (Kind::File, 0o400),
             What::Descriptor(_) => (Kind::Symlink, 0o700),
             What::Link(_) => (Kind::Symlink, 0o777),
@@ -222,9 +232,12 @@ impl Place {
     /// Its path below the folder of its process or thread.
     pub(super) fn path(self) -> Vec<u8> {
         match self.what {
-            What::Root | What::List(_) | What::Processors | What::Process | What::Thread => {
-                Vec::new()
-            }
+            What::Root
+            | What::List(_)
+            | What::Processors
+            | What::Memory
+            | What::Process
+            | What::Thread => Vec::new(),
             What::Tasks => b"task".to_vec(),
             What::Descriptors => b"fd".to_vec(),
             What::Descriptor(number) => format!("fd/{number}").into_bytes(),

@@ -236,7 +236,7 @@ impl Files {
     async fn attr(&self, place: Place, ino: Ino, is_known: bool) -> Result<Attr, Errno> {
         let (kind, mut mode) = place.mode();
         let (uid, gid) = match (place.what, self.owner(place.id)) {
-            (What::Root | What::List(_) | What::Processors, _) => (0, 0),
+            (What::Root | What::List(_) | What::Processors | What::Memory, _) => (0, 0),
             // It was just asked about, in the same walk of a path most of the time.
             (What::File(index) | What::ThreadFile(index), Some(owner)) if !FILES[index].1 => {
                 (owner.uid, owner.gid)
@@ -282,6 +282,9 @@ impl Files {
         }
         if place.what == What::Processors {
             return self.node.shown_processors().await.map_err(errno_of);
+        }
+        if place.what == What::Memory {
+            return self.node.shown_memory().map_err(errno_of);
         }
         let is_of_mounts = matches!(&place.path()[..], b"mounts" | b"mountinfo");
         let place =

@@ -79,6 +79,7 @@ pub(crate) async fn start(
         kernel,
         node: NodeId(number),
         pid_blocks: None,
+        memory_limit: None,
         memory_events: None,
         keepers: BTreeMap::new(),
         mesh,

@@ -40,7 +40,7 @@ use fs::{
 };
 use io::{append, copy, descriptor, epoll, records, remote, splice, sync, terminal};
 use locks::{flock, lease, record_lock};
-use mm::{aio, ipc, memory, mempolicy, pi_futex, robust, shared_memory};
+use mm::{aio, ipc, limit, memory, mempolicy, pi_futex, robust, shared_memory};
 use net::{receive, socket, unix};
 use pseudo::{dev_fd, dev_shm, links, rewound};
 use task::{
@@ -374,6 +374,7 @@ fn with_daemon(thread: &Thread, context: &Context, number: u64, args: [u64; 6]) 
         }
         nr::FCHDIR => return Some(removed::fchdir(thread, context, args)),
         nr::SYNC | nr::SYNCFS => return Some(sync::sync(thread, number, args).into()),
+        nr::SYSINFO => return Some(limit::sysinfo(GuestAddr(args[0]), limit::bytes()?).into()),
         nr::GETCWD => return Some(getcwd::getcwd(args)),
         nr::RENAME | nr::RENAMEAT | nr::RENAMEAT2 => {
             return Some(rename::rename(context, number, args));

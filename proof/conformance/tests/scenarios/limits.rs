@@ -10,6 +10,7 @@ use std::{
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("memory_of_all_nodes_is_used", memory_of_all_nodes_is_used),
+    Scenario::new("a_node_shows_its_own_memory", a_node_shows_its_own_memory),
     Scenario::new("who_does_not_fit_stays", who_does_not_fit_stays),
     Scenario::new("memory_runs_out_during_a_move", memory_runs_out_during_a_move),
     Scenario::new("want_of_memory_is_logged", want_of_memory_is_logged),
@@ -71,6 +72,14 @@ fn memory_of_all_nodes_is_used(_: &Lab) -> Verdict {
         }
     }
     lab.check_nodes()
+}
+
+/// free(1) by `proc_meminfo`(5), getconf(1) by sysinfo(2): in all, and what a program takes of it.
+fn a_node_shows_its_own_memory(_: &Lab) -> Verdict {
+    const SCRIPT: &str = r#"echo $(($(getconf _PHYS_PAGES) / 256))
+perl -e '$held = "x"; $held x= 100 << 20; system "free -m"' | awk '/^Mem:/ { print $2, ($3 >= 100 && $3 < 150), ($3 + $7 >= 254) }'"#;
+    let outcome = Lab::start_limited(1, MEMORY)?.script("", SCRIPT)?;
+    if outcome.stdout == "256\n256 1 1\n" { Ok(()) } else { Err(outcome.to_string()) }
 }
 
 /// A move for which there is not enough memory is refused, with both figures, and the process goes on.

@@ -2,6 +2,7 @@
 //!
 //! - [`memory`] - mapping calls, and the reserved range
 //! - [`fence`] - keeps the kernel from giving that range away
+//! - [`limit`] - how much memory the node has
 //! - [`pkeys`] - protection keys
 //! - [`mempolicy`] - NUMA policies
 //! - [`shared_memory`] - shared memory of other nodes
@@ -14,6 +15,7 @@
 pub(crate) mod aio;
 pub(crate) mod fence;
 pub(crate) mod ipc;
+pub(super) mod limit;
 pub(crate) mod memory;
 pub(crate) mod mempolicy;
 pub(super) mod pi_futex;

@@ -18,6 +18,7 @@ use crate::calls::fs::{getcwd, status};
 use crate::calls::io::descriptor;
 use crate::calls::io::remote::{self, Attempt};
 use crate::calls::locks::lease;
+use crate::calls::mm::limit;
 use crate::calls::task::by_pid::{LEAVING, ask_for_host};
 use crate::calls::task::pidfd;
 use crate::calls::time::uninterruptible;
@@ -27,7 +28,7 @@ use crate::host;
 use crate::park;
 use crate::thread::Thread;
 use dunix_guest_abi::doorbell::{
-    OP_DESCRIBE, PATH_BYTES, PROC_LISTS, PROC_PROCESSORS, PROCESS_FILES,
+    OP_DESCRIBE, PATH_BYTES, PROC_LISTS, PROC_MEMORY, PROC_PROCESSORS, PROCESS_FILES,
 };
 use dunix_shim_core::fcntl::O_ACCMODE;
 use dunix_shim_core::proc_path::{self, ProcPath};
@@ -52,6 +53,12 @@ pub(crate) fn try_handle(
     if opens
         && baseline::is_within()
         && let Some(name) = proc_path::list(path, &[PROC_PROCESSORS])
+    {
+        return open_list(thread, context, call, at, name);
+    }
+    if opens
+        && limit::bytes().is_some()
+        && let Some(name) = proc_path::list(path, &[PROC_MEMORY])
     {
         return open_list(thread, context, call, at, name);
     }
