@@ -13,7 +13,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-enum { OPERATIONS = 66, CALLS = 60, WORDS = 1024, PATIENCE_US = 100000 };
+enum { OPERATIONS = 76, CALLS = 60, WORDS = 1024, PATIENCE_US = 100000 };
 // Of doorbell.rs: these signal whom they are told to, as anybody may.
 enum { OP_KILL = 10, OP_TGKILL = 11 };
 
@@ -46,6 +46,8 @@ static void lie(int report) {
     for (int left = CALLS; left > 0; left--) {
         for (int at = 0; at < WORDS; at++) words[at] = below(3) ? anything() : below(10) | below(10) << 32;
         long operation = below(OPERATIONS), whom = anything();
+        // There are no such: who asks for one is killed, and tells no further lies.
+        if (operation == 39 || operation == 48 || operation == 49) continue;
         if (operation == OP_KILL || operation == OP_TGKILL) whom = getpid();
         long result = call(DOORBELL, operation, whom, anything(), anything(), anything(), anything());
         write(report, result < 0 ? "r" : "a", 1);

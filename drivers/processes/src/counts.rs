@@ -91,6 +91,11 @@ pub(crate) fn name_of(op: u64) -> &'static str {
     place_of(op).map_or(OTHER, |at| OPERATIONS[at].1)
 }
 
+/// Whether a shim may ask for it.
+pub(crate) fn is_operation(op: u64) -> bool {
+    place_of(op).is_some()
+}
+
 fn place_of(op: u64) -> Option<usize> {
     OPERATIONS.binary_search_by_key(&op, |(known, _)| *known).ok()
 }

@@ -29,6 +29,7 @@ pub(crate) use privileges::PrivilegedShim;
 pub(crate) use start::{bits, high_bits};
 
 use crate::call::DoorbellCall;
+use crate::counts;
 use crate::node::Node;
 use dunix_guest_abi::doorbell::*;
 use std::sync::Arc;
@@ -103,7 +104,12 @@ impl Node {
             OP_BACKGROUND => self.handle_background(call),
             OP_TERMINAL => self.handle_terminal(call),
             OP_OPEN_TERMINAL => self.handle_open_terminal(call),
-            _ => self.extension.handle_call(call),
+            op if counts::is_operation(op) => self.extension.handle_call(call),
+            op => {
+                let text = format!("a process is killed: it asks for {op}, which no shim does");
+                self.log_complaint(&call, &text);
+                call.end_caller();
+            }
         }
     }
 }

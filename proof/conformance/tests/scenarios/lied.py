@@ -49,6 +49,11 @@ def capabilities():
     os.close(os.open('secret', os.O_CREAT, 0o600)), said(lie(lambda _: [(UNSHARE, 0x1000_0000)]), 'namespace')
     print(attempt(lambda: open('secret').read()))
 
+def nonsense():
+    """No shim asks for this."""
+    if (liar := os.fork()) == 0: become(), ring(4711), os._exit(0)
+    print(os.waitpid(liar, 0)[1] == (signal.SIGKILL if IS_FABRIC else 0))
+
 def results():
     lie(lambda _: [put(SCRIPT + 4096 + 56, struct.pack('q', -5000))]), print('alive')
 

@@ -278,6 +278,12 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("given_up_execs_stall_no_node", |lab| lied(lab, "tickets")),
     Scenario::new("a_late_mapping_misses_the_next_program", |lab| lied(lab, "mappings")),
     Scenario::new("own_namespaces_give_no_rights_by_a_move", |lab| lied(lab, "capabilities")),
+    Scenario::new("who_rings_nonsense_is_killed", |_| {
+        let lab = Lab::start(1)?;
+        lied(&lab, "nonsense")?;
+        let logs = lab.dunix(&["logs"])?.stdout;
+        if logs.contains("a process is killed: it asks for 4711") { Ok(()) } else { Err(logs) }
+    }),
     Scenario::new("wild_results_end_no_daemon", |lab| lied(lab, "results")),
     Scenario::new("secure_bits_are_not_believed", |lab| lied(lab, "bits")),
     Scenario::new("mounts_of_users_are_not_believed", |lab| lied(lab, "mounts")),
