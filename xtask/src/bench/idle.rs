@@ -124,6 +124,8 @@ fn measure_kind(binaries: &Path, kind: Kind, name: &str) -> Result<Vec<Ratio>> {
         .into_iter()
         .map(|home| Holder::start(&fabric, kind, home, 1))
         .collect::<Result<Vec<_>>>()?;
+    // What daemons give back when they come to rest would be taken off the figure.
+    std::thread::sleep(SETTLED_AFTER);
     let sent_before = bytes_sent(&fabric)?;
     let (before, mut count, mut holders) = (memory_kib(&fabric)?, 0, Vec::new());
     while count < COUNT {

@@ -107,19 +107,22 @@ fn doors() -> io::Result<Vec<OwnedFd>> {
 ///
 /// It also maps anew what takes 16 MiB, as the buffer of each reader of FUSE does, of which little is ever touched. Left alone it takes those from its heaps
 /// when the first is freed, clears all of them and keeps them. Smaller things are treated as they would be then (mallopt(3)).
-const TUNABLES: (&str, &str) = (
-    "GLIBC_TUNABLES",
-    "glibc.cpu.x86_rep_movsb_threshold=100000000:\
-     glibc.malloc.mmap_threshold=0x1000000:glibc.malloc.trim_threshold=0x2000000",
-);
+fn tunables() -> String {
+    use dunix_linux::heap::{ARENAS_MAX, KEPT_BYTES};
+    format!(
+        "glibc.cpu.x86_rep_movsb_threshold=100000000:glibc.malloc.mmap_threshold=0x1000000:\
+         glibc.malloc.trim_threshold={KEPT_BYTES}:glibc.malloc.arena_max={ARENAS_MAX}"
+    )
+}
 
 /// The daemon's environment.
 fn environment() -> Vec<CString> {
+    const TUNABLES: &str = "GLIBC_TUNABLES";
     let entry = |(mut name, value): (std::ffi::OsString, std::ffi::OsString)| {
         name.push("=");
         name.push(value);
         CString::new(name.into_vec()).ok()
     };
-    let own = std::env::vars_os().filter(|(name, _)| name != TUNABLES.0);
-    own.chain([(TUNABLES.0.into(), TUNABLES.1.into())]).filter_map(entry).collect()
+    let own = std::env::vars_os().filter(|(name, _)| name != TUNABLES);
+    own.chain([(TUNABLES.into(), tunables().into())]).filter_map(entry).collect()
 }
