@@ -73,10 +73,12 @@ const GROUPS: [(&str, Measure); 14] = [
     ("guest", guest::measure),
 ];
 
-/// Groups that have bounds, and take long.
-const BOUNDED: [&str; 2] = ["guest", "make"];
+/// Groups that take long.
+const LONG: [&str; 2] = ["guest", "make"];
+/// Groups that have no bounds, or only some of `guest`.
+const UNBOUNDED: [&str; 4] = ["start", "exec", "calls", "cpu"];
 
-/// Measures and prints the groups of these names. Of none: those without bounds, or with `--check` those with bounds,
+/// Measures and prints the groups of these names. Of none: all but the long ones, or with `--check` those with bounds,
 /// of which each must hold then.
 pub(crate) fn run(arguments: &[&str]) -> Result<()> {
     let names = arguments.iter().copied().filter(|name| *name != "--check").collect::<Vec<_>>();
@@ -91,7 +93,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
     print_conditions();
     let mut ratios = Vec::new();
     for (group, measure) in GROUPS {
-        let is_usual = BOUNDED.contains(&group) == is_check;
+        let is_usual = if is_check { !UNBOUNDED.contains(&group) } else { !LONG.contains(&group) };
         if names.contains(&group) || names.is_empty() && is_usual {
             ratios.extend(measure(&binaries, &scratch)?);
         }
