@@ -32,6 +32,8 @@ pub struct Report {
     /// The founder came back to nobody who grants PIDs: no program ran from then on.
     pub is_deserted: bool,
     pub answers: u64,
+    /// PIDs that were given out a further time.
+    pub reused: u64,
     pub piped: Piped,
     /// The longest time from a death until no survivor had anything left of it.
     pub cleaned_up_after: Duration,
@@ -73,6 +75,7 @@ impl Report {
             outages: counts.outages,
             is_deserted: false,
             answers: 0,
+            reused: 0,
             piped: Piped::default(),
             cleaned_up_after: Duration::ZERO,
             kinds: counts.kinds,

@@ -57,10 +57,10 @@ pub fn run_with(seed: u64, plan: Plan, flaw: Option<Flaw>) -> Report {
     check_bystanders(&world, &counts_before);
     let is_deserted = check_desertion(&world);
     let deaths = world.truths.dead.len() as u64;
-    let answers = world.truths.answers;
+    let (answers, reused) = (world.truths.answers, world.truths.reused);
     let (piped, cleaned_up_after) = (world.pipe_truths.seen, world.deaths.took_max);
     let report = Report::of(seed, plan, world.trace.hash(), world.now, world.counts);
-    Report { deaths, is_deserted, answers, piped, cleaned_up_after, stood_after, ..report }
+    Report { deaths, is_deserted, answers, reused, piped, cleaned_up_after, stood_after, ..report }
 }
 
 /// The command that repeats a run.

@@ -185,6 +185,7 @@ pub(crate) struct Truths {
     pub(crate) jobs: Jobs,
     pub(crate) roots_reported: u64,
     pub(crate) answers: u64,
+    pub(crate) reused: u64,
     pub(crate) now: Duration,
     /// How long news may take to the home of a group and back: a signal that is sent at the same
     /// time as a member joins may miss it.
@@ -236,7 +237,14 @@ impl Truths {
         });
         assert!(held.is_none(), "PID {pid} was given out while {held:?} has it");
         self.check_no_thread(pid);
-        self.processes.insert(pid, truth);
+        if self.processes.insert(pid, truth).is_some() {
+            self.reused += 1;
+            // What its last holder was sent is not owed to this one.
+            self.delivered.retain(|(_, (target, _))| *target != pid);
+            for signal in &mut self.group_signals {
+                signal.members.remove(&pid);
+            }
+        }
     }
 
     /// Nobody has a thread of that number.

@@ -36,9 +36,14 @@ fn slow_links_do_not_reorder_what_matters() {
     reports(amount(2, 6), Plan { latency_us_max: 200_000, ..Plan::calm(4) });
 }
 
+/// A node has to go through all of its block for that.
 #[test]
+#[ignore = "takes long: part of `cargo xtask test --full`"]
 fn numbers_come_round_without_meeting_their_last_holder() {
-    reports(1, Plan { steps: 15_000, latency_us_max: 2000, ..Plan::calm(2) });
+    for report in reports(1, Plan { steps: 70_000, latency_us_max: 2000, ..Plan::calm(2) }) {
+        println!("{} came round", report.reused);
+        assert!(report.reused > 100, "none came round: {report}");
+    }
 }
 
 #[test]
@@ -279,4 +284,6 @@ fn a_thousand_nodes() {
     println!("{report}");
     println!("blocks of PIDs: {:.1} messages per node", blocks.messages as f64 / 1000.0);
     assert!(report.forks > 500 && report.moves > 50, "the plan does too little");
+    // A request and a grant for each node; a question and an answer for whoever first meets a number of a block.
+    assert!(blocks.messages < 12 * 1000, "{} messages about blocks", blocks.messages);
 }
