@@ -22,6 +22,17 @@ for end in ends:
 print(child.wait())
 "#;
 
+/// Starts programs and writes files at its own node until its input ends; says how long the longest turn took, in seconds.
+const BYSTANDER: &str = r#"
+import os, select, subprocess, time
+def turn():
+    began = time.monotonic()
+    subprocess.run('echo x | cat > /tmp/dunix-test.bystander', shell=True, check=True, env={'DUNIX_PLACE': 'local'})
+    return time.monotonic() - began
+turn(), print('ready', flush=True)
+print(max(turn() for _ in iter(lambda: select.select([0], (), (), .1)[0], [0])))
+"#;
+
 #[test]
 fn all_hear_of_a_silent_node_within_ten_seconds() {
     let link = Link::new(2);
@@ -39,12 +50,17 @@ fn all_hear_of_a_silent_node_within_ten_seconds() {
         BufReader::new(parent.stdout.take().expect("piped")).lines().map_while(Result::ok);
     assert_eq!(said.next().as_deref(), Some("connected"));
     assert!(nodes_of(&one.dunix(&["ps", "--json"]), "4711.12").contains(&2));
+    let (mut bystander, mut next_line) = ready(&one, &[BYSTANDER]);
 
     link.cut(1);
     let cut = Instant::now();
     assert_eq!(said.collect::<Vec<_>>(), ["b''", "reset", "b''", "-9"]);
     assert!(cut.elapsed() < Duration::from_secs(10), "after {:?}", cut.elapsed());
     parent.wait().expect("wait");
+    drop(bystander.stdin.take());
+    // One that had waited for the silent node would have taken five.
+    let longest: f64 = next_line().parse().expect("seconds");
+    assert!(longest < 3.0 && bystander.wait().expect("wait").success(), "{longest} s");
     one.end();
     let mut told = String::new();
     events.read_to_string(&mut told).and_then(|_| watcher.wait()).expect("it ends with its node");

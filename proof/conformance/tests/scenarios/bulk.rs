@@ -7,6 +7,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("a_writer_waits_for_its_reader", a_writer_waits_for_its_reader),
     Scenario::new("a_lone_reader_makes_no_calls", a_lone_reader_makes_no_calls),
     Scenario::new("pipes_go_round_their_shell", pipes_go_round_their_shell),
+    Scenario::new("two_ends_on_one_node_do_not_leave_it", two_ends_on_one_node_do_not_leave_it),
 ];
 
 const PROGRAM: &str = include_str!("../programs/bulk.py");
@@ -52,6 +53,38 @@ fn a_lone_reader_makes_no_calls(_: &Lab) -> Verdict {
         Ok(())
     } else {
         Err(format!("{calls} calls: {outcome}"))
+    }
+}
+
+/// 32 MiB by each kind of stream, between a parent and its child at another node than the founder: that sends less than one of them.
+fn two_ends_on_one_node_do_not_leave_it(_: &Lab) -> Verdict {
+    const CARRIES: &str = "
+import os, socket as s
+def connection(family, name):
+    server, client = s.create_server(name, family=family), s.socket(family)
+    return client.connect(server.getsockname()) or (server.accept()[0].detach(), client.detach())
+def datagrams():
+    one, other = (s.socket(type=s.SOCK_DGRAM) for _ in 'ab')
+    one.bind(('127.0.0.1', 0)), other.connect(one.getsockname())
+    return one.detach(), other.detach()
+def fifo(): return os.mkfifo('/tmp/own.fifo') or [os.open('/tmp/own.fifo', os.O_RDWR) for _ in 'ab']
+for source, sink in os.pipe(), fifo(), connection(s.AF_UNIX, '/tmp/own.socket'), connection(s.AF_INET, ('127.0.0.1', 0)), datagrams():
+    answers, answer = os.pipe()
+    if os.fork() == 0: [(os.write(sink, bytes(32768)), os.read(answers, 1)) for _ in range(1024)], os._exit(0)
+    def take(left): return left and take(left - len(os.read(source, left)))
+    print(sum(take(32768) + os.write(answer, b'.') for _ in range(1024)), os.wait()[1])";
+    let lab = Lab::start(2)?;
+    let outcome =
+        lab.dunix(&["run", "--node=n2", "-eDUNIX_PLACE=local", "python3", "-c", CARRIES])?;
+    let nodes = lab.list("nodes")?;
+    let traffic = &nodes.iter().find(|node| node["name"] == "n2").ok_or("no n2")?["traffic"];
+    match ["stream_bytes_sent", "message_bytes_sent"]
+        .map(|it| traffic[it].as_u64())
+        .into_iter()
+        .sum()
+    {
+        Some(1..0x10_0000) if outcome.stdout == "1024 0\n".repeat(5) => Ok(()),
+        sent => Err(format!("{outcome}; n2 has sent {sent:?} bytes")),
     }
 }
 
