@@ -12,6 +12,7 @@ use scenarios::{
 use std::process::ExitCode;
 
 const NODES: usize = 3;
+const LONG: &str = include_str!("long.txt");
 
 fn main() -> ExitCode {
     let groups = [
@@ -50,6 +51,10 @@ fn main() -> ExitCode {
         limits::SCENARIOS,
         waits::SCENARIOS,
     ];
-    let all: Vec<Scenario> = groups.into_iter().flatten().copied().collect();
+    let mut all: Vec<Scenario> = groups.into_iter().flatten().copied().collect();
+    for name in LONG.lines().filter(|line| !line.starts_with('#')) {
+        let scenario = all.iter_mut().find(|it| it.name == name).expect(name);
+        scenario.ignored = Scenario::long(scenario.name, scenario.run).ignored;
+    }
     run(&all, NODES)
 }

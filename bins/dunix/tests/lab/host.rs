@@ -183,6 +183,7 @@ fn a_child_gets_the_host_s_number_of_one_whose_output_is_still_on_its_way() {
 
 /// A kernel uses the numbers of processes again, soon if `pid_max` is small. A node remembers whose they were.
 #[test]
+#[ignore = "takes long: part of `cargo xtask test --full`"]
 fn a_tracer_is_told_of_children_whose_host_numbers_were_others() {
     let folder = tempfile::tempdir_in("/var/tmp").unwrap();
     let program = folder.path().join("traces").display().to_string();

@@ -333,6 +333,7 @@ fn the_first_node_may_crash_at_any_time() {
 
 /// What a machine runs is moved away, then it is switched off and on, the first one as any other: nobody's work is lost.
 #[test]
+#[ignore = "takes long: part of `cargo xtask test --full`"]
 fn machines_are_switched_off_and_on_while_others_work() {
     let link = Link::new(3);
     let keys = Keys::new("rolling", 3);

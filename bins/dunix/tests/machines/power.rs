@@ -118,6 +118,7 @@ fn what_was_answered_outlasts_a_loss_of_power() {
 
 /// They do not wait for the disk. Records that it lacks end with the daemon, so a crash takes as much as a loss of power.
 #[test]
+#[ignore = "takes long: part of `cargo xtask test --full`"]
 fn programs_of_a_durable_first_node_lose_no_more_than_their_last_changes() {
     let link = Link::new(2);
     let keys = Keys::new("ahead", 2);
