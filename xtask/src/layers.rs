@@ -157,6 +157,7 @@ fn rust_files(folder: &Path) -> Result<Vec<PathBuf>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::collections::BTreeSet;
 
     #[test]
     fn dependencies_go_down_only() {
@@ -184,6 +185,20 @@ mod tests {
         for (from, to) in refused {
             assert!(!may_depend(from, to), "{from} -> {to}");
         }
+    }
+
+    #[test]
+    fn the_tests_that_promises_name_are_there() {
+        let root = workspace::root();
+        let files = rust_files(root).expect("the sources");
+        let sources: String = files.iter().flat_map(fs::read_to_string).collect();
+        let words: BTreeSet<_> =
+            sources.split(|it: char| !it.is_alphanumeric() && it != '_').collect();
+        let page = fs::read_to_string(root.join("docs/PROMISES.md")).expect("the page");
+        let cells = page.lines().filter_map(|row| row.strip_suffix("` |")?.rsplit_once("| `"));
+        let names: Vec<_> = cells.flat_map(|(_, cell)| cell.split("`, `")).collect();
+        let missing: Vec<_> = names.iter().filter(|name| !words.contains(*name)).collect();
+        assert!(!names.is_empty() && missing.is_empty(), "{missing:?}");
     }
 
     #[test]
