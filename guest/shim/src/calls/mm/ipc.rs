@@ -146,10 +146,11 @@ pub(crate) fn follow(
     if let Attempt::Ended(result) = reach(thread, context.mask, number, args) {
         return Some(Answer::Return(result));
     }
-    if shared_memory::departures() != before? {
-        return Some(Answer::Return(NOT_BEGUN));
+    match before {
+        Some(before) if shared_memory::departures() != before => Some(Answer::Return(NOT_BEGUN)),
+        Some(before) if number == nr::SHMAT => Some(attach(args, before)),
+        _ => None,
     }
-    before.filter(|_| number == nr::SHMAT).map(|before| attach(args, before))
 }
 
 /// Goes to the node of the object that a call names; also after each move during the call, which another thread may have asked for.
