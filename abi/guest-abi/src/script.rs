@@ -5,8 +5,8 @@
 
 /// Bytes of the file's head that Linux looks at.
 pub const HEAD_BYTES: usize = 256;
-/// How many interpreters may be scripts themselves.
-pub const DEPTH_MAX: usize = 4;
+/// How many scripts may lead to a program, each the interpreter of the one before.
+pub const DEPTH_MAX: usize = 5;
 
 /// Interpreter and its argument.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

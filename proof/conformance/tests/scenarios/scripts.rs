@@ -226,6 +226,12 @@ cc -o p p.c && ./p";
     programs_that_cannot_run = "no-such-program 2>&-; echo $?; /etc/passwd 2>&-; echo $?; /etc 2>&-; echo $?";
     /// execve(2): interpreter scripts, with one argument.
     interpreter_scripts = "printf '#!/bin/sh -e\necho script $0 $1; false; echo no\n' > s; chmod +x s; ./s x; echo $?";
+    /// execve(2): an interpreter may be a script, up to four times.
+    nested_interpreters = "printf '#!/bin/sh\necho $*\n' > 1; for i in 2 3 4 5 6; do echo \"#!./$((i - 1))\" > $i; done; chmod +x ?; ./5; ./6 2>&-; echo $?";
+    /// proc(5): a path that leads through a process may be as long as any.
+    long_paths_through_processes = r#"name=$(printf %0200d 7); mkdir $name; echo there > $name/$name
+cat /proc/$$/cwd/$name/$name /proc/$$/root$PWD/$name/$name; cat /proc/$BASHPID/cwd/$name/$name
+python3 -c 'import os, sys; print(os.stat(f"{os.getpid()}/cwd/{sys.argv[1]}", dir_fd=os.open("/proc", 0)).st_size)' $name/$name"#;
     /// execve(2): a script of an interpreter that is missing.
     missing_interpreter = "printf '#!/no/such\n' > s; chmod +x s; ./s 2>&-; echo $?";
     /// pipe(7): all bytes, then end of file.

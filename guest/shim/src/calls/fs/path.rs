@@ -116,10 +116,24 @@ fn handle_relative(
     at: usize,
     [root, below]: [&[u8]; 2],
 ) -> Option<Answer> {
-    let mut buffer = [0u8; 64];
-    let path = guest::read_str(GuestAddr(args[at]), &mut buffer).ok()?;
-    let path = Path::join(&[root, below, b"/", path]).ok()?;
-    handle_named(thread, context, (number, args), &path.bytes[..path.len])
+    with_path(GuestAddr(args[at]), &|path| {
+        let path = Path::join(&[root, below, b"/", path]).ok()?;
+        handle_named(thread, context, (number, args), &path.bytes[..path.len])
+    })
+}
+
+/// Has a copy of a guest's path handled, unless the kernel is to say what is wrong with it.
+fn with_path(path: GuestAddr, handle: &dyn Fn(&mut [u8]) -> Option<Answer>) -> Option<Answer> {
+    #[inline(never)] // The room for a long one would be on the stack of all.
+    fn with_room<const BYTES: usize>(
+        path: GuestAddr,
+        handle: &dyn Fn(&mut [u8]) -> Option<Answer>,
+    ) -> Result<Option<Answer>, Errno> {
+        let mut room = [0; BYTES];
+        let len = guest::read_str(path, &mut room)?.len();
+        Ok(handle(&mut room[..len]))
+    }
+    with_room::<64>(path, handle).or_else(|_| with_room::<PATH_BYTES>(path, handle)).ok()?
 }
 
 /// Room for the path of a process's folder of descriptors.
@@ -199,9 +213,9 @@ fn handle_special(
     if has_daemon() && dev_node::has_name(GuestAddr(args[at])) {
         return Some(dev_node::handle(thread, context, number, args, at));
     }
-    let mut buffer = [0u8; 64];
-    let len = guest::read_str(GuestAddr(args[at]), &mut buffer).ok()?.len();
-    handle_named(thread, context, (number, args), proc_path::tidy(&mut buffer[..len]))
+    with_path(GuestAddr(args[at]), &|path| {
+        handle_named(thread, context, (number, args), proc_path::tidy(path))
+    })
 }
 
 fn handle_named(
