@@ -285,7 +285,7 @@ table! {
     102 GETUID Native, "identity is the host kernel's, inside the guest's user namespace";
     103 SYSLOG Refuse(Errno::EPERM), "belongs to the host's administrator";
     104 GETGID Native, "identity is the host kernel's, inside the guest's user namespace";
-    105 SETUID Native, "identity is the host kernel's, inside the guest's user namespace";
+    105 SETUID Trap, "who stops being root can install the second filter no more";
     106 SETGID Native, "identity is the host kernel's, inside the guest's user namespace";
     107 GETEUID Native, "identity is the host kernel's, inside the guest's user namespace";
     108 GETEGID Native, "identity is the host kernel's, inside the guest's user namespace";
@@ -293,11 +293,11 @@ table! {
     110 GETPPID Trap, "a name of the fabric, not of the host";
     111 GETPGRP Trap, "a name of the fabric, not of the host";
     112 SETSID Trap, "a name of the fabric, not of the host";
-    113 SETREUID Native, "identity is the host kernel's, inside the guest's user namespace";
+    113 SETREUID Trap, "who stops being root can install the second filter no more";
     114 SETREGID Native, "identity is the host kernel's, inside the guest's user namespace";
     115 GETGROUPS Native, "identity is the host kernel's, inside the guest's user namespace";
     116 SETGROUPS Native, "identity is the host kernel's, inside the guest's user namespace";
-    117 SETRESUID Native, "identity is the host kernel's, inside the guest's user namespace";
+    117 SETRESUID Trap, "who stops being root can install the second filter no more";
     118 GETRESUID Native, "identity is the host kernel's, inside the guest's user namespace";
     119 SETRESGID Native, "identity is the host kernel's, inside the guest's user namespace";
     120 GETRESGID Native, "identity is the host kernel's, inside the guest's user namespace";

@@ -244,7 +244,7 @@ fn asks_other_nodes(info: &StartInfo) -> bool {
 /// Gives back what the keeper has lent for the filters.
 fn give_back() {
     if IS_FIRST.load(Ordering::Relaxed)
-        && let Err(error) = filter::give_back()
+        && let Err(error) = filter::give_back(&PROCESS)
     {
         report::fatal("cannot give up a capability", "errno", u64::from(error.get()));
     }

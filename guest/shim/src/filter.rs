@@ -16,6 +16,7 @@ const FLAG_TSYNC: u64 = 1;
 const FLAG_NEW_LISTENER: u64 = 1 << 3;
 const FLAG_WAIT_KILLABLE_RECV: u64 = 1 << 5;
 const PR_SET_NO_NEW_PRIVS: u64 = 38;
+const PR_GET_NO_NEW_PRIVS: u64 = 39;
 
 /// `struct sock_fprog`.
 #[repr(C)]
@@ -56,6 +57,17 @@ pub(crate) fn widen(process: &Process) -> Result<(), Errno> {
     let installed = if has_wide() { Ok(()) } else { install_wide() };
     rewrite::LOCK.release();
     installed
+}
+
+/// The same before the caller changes its user, while that needs no `no_new_privs`: under that, sudo(8) would fail for all that it starts.
+pub(crate) fn widen_ahead(process: &Process) {
+    // SAFETY: only asks.
+    let is_barred =
+        || unsafe { host::call(nr::PRCTL, [PR_GET_NO_NEW_PRIVS, 0, 0, 0, 0, 0]) } == Ok(1);
+    if has_daemon() && !is_wide() && may_install() && !is_barred() {
+        // Else it is tried again when it is needed.
+        let _ = widen(process);
+    }
 }
 
 fn install_wide() -> Result<(), Errno> {
@@ -147,11 +159,11 @@ pub(crate) fn is_wide() -> bool {
 const ADMIN: u32 = 21;
 
 /// Gives up the right to install filters, if the keeper has lent it: as an ambient one, which no guest
-/// begins with, to the image that has installed the first filter.
+/// begins with, to the image that has installed the first filter. The second is [installed before](widen_ahead).
 ///
 /// # Errors
 /// What capget(2) and capset(2) report.
-pub(crate) fn give_back() -> Result<(), Errno> {
+pub(crate) fn give_back(process: &Process) -> Result<(), Errno> {
     const PR_CAP_AMBIENT: u64 = 47;
     const IS_SET: u64 = 1;
     const VERSION: u32 = 0x2008_0522;
@@ -161,6 +173,7 @@ pub(crate) fn give_back() -> Result<(), Errno> {
     if is_lent != Ok(1) {
         return Ok(());
     }
+    widen_ahead(process);
     let header = [VERSION, 0];
     // Two times effective, permitted, inheritable: the lower and the upper halves.
     let mut sets = [0u32; 6];

@@ -375,6 +375,10 @@ fn with_daemon(thread: &Thread, context: &Context, number: u64, args: [u64; 6]) 
         nr::FCHDIR => return Some(removed::fchdir(thread, context, args)),
         nr::SYNC | nr::SYNCFS => return Some(sync::sync(thread, number, args).into()),
         nr::SYSINFO => return Some(limit::sysinfo(GuestAddr(args[0]), limit::bytes()?).into()),
+        nr::SETUID | nr::SETREUID | nr::SETRESUID => {
+            crate::filter::widen_ahead(thread.process());
+            return None;
+        }
         nr::GETCWD => return Some(getcwd::getcwd(args)),
         nr::RENAME | nr::RENAMEAT | nr::RENAMEAT2 => {
             return Some(rename::rename(context, number, args));

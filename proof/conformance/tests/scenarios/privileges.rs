@@ -1,7 +1,7 @@
 //! Programs whose files give privileges (execve(2), capabilities(7), credentials(7)): what they get,
 //! what they keep, and what others may do to them.
 
-use super::scripts::same_everywhere;
+use super::{dialogue::Dialogue, scripts::same_everywhere};
 use dunix_conformance::{Lab, Scenario, Verdict, wait_within};
 use std::io::{BufRead, BufReader, Read};
 use std::process::Stdio;
@@ -34,7 +34,8 @@ macro_rules! scripts {
             Scenario::new("privileged_processes_are_closed", privileged_processes_are_closed),
             Scenario::new("users_become_root_by_password", users_become_root_by_password),
             Scenario::new("a_new_user_logs_in", a_new_user_logs_in),
-    Scenario::new("sudo_goes_by_its_rules", sudo_goes_by_its_rules),
+            Scenario::new("sudo_goes_by_its_rules", sudo_goes_by_its_rules),
+            Scenario::new("far_descriptors_bar_no_user", far_descriptors_bar_no_user),
             Scenario::new("privileges_move", privileges_move),
             Scenario::new("shims_that_were_kept_start_nothing", shims_that_were_kept_start_nothing),
             Scenario::new("lies_at_the_doorbell_harm_nobody", lies_at_the_doorbell_harm_nobody),
@@ -269,6 +270,19 @@ expect -ex admin: {send secret\r}; expect ready {send \003}; expect eof; puts \"
         }
     }
     Ok(())
+}
+
+/// prctl(2): a user's process that opens a FIFO of another node gets no `no_new_privs`, under which sudo(8) fails.
+fn far_descriptors_bar_no_user(lab: &Lab) -> Verdict {
+    let fifo = lab.folder("unbarred");
+    let keep = format!("mkfifo -m 666 {fifo}; exec 3<> {fifo}; echo; cat; rm {fifo}");
+    let (keeper, _) = Dialogue::start(lab.command(&["run", "--node", "n2", "sh", "-c", &keep]))?;
+    let script = format!("exec 4<> {fifo}; grep -e NoNewPrivs -e Node /proc/$$/status");
+    let run = ["run", "--node", "n1", "--", "setpriv", "--reuid=1000", "sh", "-c", &script];
+    let outcome = lab.dunix(&run)?;
+    keeper.end("")?;
+    let has = |line| outcome.stdout.contains(line);
+    if has("Node:\tn1") && has("NoNewPrivs:\t0") { Ok(()) } else { Err(outcome.to_string()) }
 }
 
 /// How programs start that are moved then, with privileges that differ.
