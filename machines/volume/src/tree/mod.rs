@@ -43,6 +43,8 @@ pub const INODES_MAX: usize = 1 << 24;
 /// How many removed inodes are remembered for those who still look at them (a deleted working
 /// directory); an older one is ESTALE.
 pub const DEAD_MAX: usize = 4096;
+/// So many FIFOs among them make room only for other FIFOs: scripts remove one and use it for long, and the tree is not told of its opens.
+const SPARED_MAX: usize = 256;
 /// The greatest sum of an inode's extended attributes, in bytes.
 pub const XATTRS_BYTES_MAX: usize = 64 << 10;
 
@@ -107,6 +109,9 @@ pub struct Tree {
     /// Where else than at its origin the lower has a file.
     twins: BTreeMap<u64, Vec<Origin>>,
     dead: VecDeque<Ino>,
+    /// So many of the first of these are known to be FIFOs.
+    #[serde(skip)]
+    spared: usize,
     stamps: BTreeMap<Ino, Stamp>,
     /// The numbers that names of lower directories had in an earlier life, by directory.
     #[serde(skip)]
@@ -235,6 +240,7 @@ impl Tree {
             lower_ids: BTreeMap::new(),
             twins: BTreeMap::new(),
             dead: VecDeque::new(),
+            spared: 0,
             stamps: BTreeMap::new(),
             former: BTreeMap::new(),
             former_orders: BTreeMap::new(),
@@ -502,12 +508,20 @@ impl Tree {
         self.changed(ino);
         self.twins.remove(&ino.0);
         self.dead.push_back(ino);
-        if self.dead.len() > DEAD_MAX
-            && let Some(oldest) = self.dead.pop_front()
-        {
-            self.nodes.remove(&oldest.0);
+        if self.dead.len() > DEAD_MAX {
+            self.forget_oldest();
         }
         true
+    }
+
+    fn forget_oldest(&mut self) {
+        let is_fifo = |at: usize| self.node(self.dead[at]).is_ok_and(|it| it.kind == Kind::Fifo);
+        let spared = (self.spared..SPARED_MAX).find(|at| !is_fifo(*at)).unwrap_or(SPARED_MAX);
+        let at = if is_fifo(spared) { 0 } else { spared };
+        self.spared = spared;
+        if let Some(oldest) = self.dead.remove(at) {
+            self.nodes.remove(&oldest.0);
+        }
     }
 
     fn node(&self, ino: Ino) -> Result<&Node, Errno> {

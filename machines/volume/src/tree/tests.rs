@@ -1,7 +1,7 @@
 //! Scenarios, and a run of random verbs against a plain model of directories.
 
 use super::*;
-use crate::tree::{DEAD_MAX, LowerEntry, LowerStat, Record, Restoring};
+use crate::tree::{DEAD_MAX, LowerEntry, LowerStat, Record, Restoring, SPARED_MAX};
 use alloc::{collections::BTreeMap, string::String, vec};
 use proptest::prelude::*;
 
@@ -210,6 +210,25 @@ fn the_dead_are_forgotten_in_the_end() {
         ask(&mut tree, |tree| tree.unlink(Ino::ROOT, b"n", NOW)).expect("unlink");
     }
     assert_eq!(tree.attr(first.expect("one")), Err(Need::Refused(Errno::ESTALE)));
+    tree.check_invariants();
+}
+
+#[test]
+fn a_dead_fifo_is_forgotten_only_for_others() {
+    let mut tree = Tree::new();
+    let mut remove = |kind, count| {
+        let mut one = || {
+            let made = ask(&mut tree, |tree| tree.create(Ino::ROOT, b"n", new(kind), NOW));
+            ask(&mut tree, |tree| tree.unlink(Ino::ROOT, b"n", NOW)).expect("unlink");
+            made.expect("create").ino
+        };
+        (0..count).map(|_| one()).collect::<Vec<_>>()
+    };
+    let fifos = remove(Kind::Fifo, SPARED_MAX + 1);
+    let files = remove(Kind::File, 2 * DEAD_MAX);
+    let is_known = |ino: &Ino| tree.attr(*ino).is_ok();
+    assert!(!is_known(&fifos[0]) && fifos[1..].iter().all(is_known));
+    assert_eq!(files.iter().filter(|ino| is_known(ino)).count(), DEAD_MAX - SPARED_MAX);
     tree.check_invariants();
 }
 
