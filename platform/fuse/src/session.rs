@@ -33,6 +33,8 @@ pub struct Features {
     pub listing_bytes: u32,
     /// A recall counts that overtakes the answer to a change of attributes (6.16). Without it those are not kept.
     pub recall_changes: bool,
+    /// A file that is open for writing can be mapped with `MAP_SHARED` (`FUSE_DIRECT_IO_ALLOW_MMAP`, 6.6). Without it that is `ENODEV`.
+    pub map_written: bool,
 }
 
 /// Where a mount has the volume's root.
@@ -225,7 +227,6 @@ pub(crate) fn ask_kernel(config: &mut KernelConfig, volume: &dyn Volume) -> Feat
         InitFlags::FUSE_ATOMIC_O_TRUNC,
         InitFlags::FUSE_PARALLEL_DIROPS,
         InitFlags::FUSE_HANDLE_KILLPRIV_V2,
-        // Since 6.6. Without it a shared mapping of a file that is open for writing is ENODEV.
         InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP,
     ];
     for flag in wanted {
@@ -252,5 +253,6 @@ pub(crate) fn ask_kernel(config: &mut KernelConfig, volume: &dyn Volume) -> Feat
         recall_names: config.capabilities().contains(InitFlags::FUSE_HAS_EXPIRE_ONLY),
         listing_bytes: if modern { 32 << 10 } else { 4 << 10 },
         recall_changes: modern,
+        map_written: config.capabilities().contains(InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP),
     }
 }

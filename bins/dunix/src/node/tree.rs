@@ -55,6 +55,11 @@ pub(super) async fn serve(
     let mount = tokio::task::spawn_blocking(move || served.mount_for_guests(fuse, id_first));
     let features = mount.await?.context("the tree cannot be mounted")?;
     tracing::info!(?features, "the tree is mounted");
+    if !features.map_written {
+        tracing::warn!(
+            "files cannot be mapped for writing here, as SQLite's WAL and LMDB do; that takes Linux 6.6"
+        );
+    }
     Ok(files)
 }
 
