@@ -10,7 +10,7 @@
 //! Refuses: permissions (the kernels check them), locks (each kernel keeps those of its own node; the
 //! fabric's locks are caught by the shim), FIFO and socket data (but for who may open a FIFO here).
 //!
-//! Invariants: every request of the kernel is answered within [`REQUEST_DEADLINE`] from when the authority is there; a node that does
+//! Invariants: every request of the kernel is answered within [`REQUEST_DEADLINE`] ([`SYNC_DEADLINE`], if it waits for a disk) from when the authority is there; a node that does
 //! not acknowledge a recall within [`RECALL_DEADLINE`] delays a change no longer than that.
 
 mod authority;
@@ -98,6 +98,17 @@ use watches::Watches;
 pub const REQUEST_DEADLINE: Duration = Duration::from_secs(30);
 /// How long a disk may take for all that was written to it.
 pub const SYNC_DEADLINE: Duration = Duration::from_secs(300);
+
+/// How long the authority may take for a request.
+fn deadline_of(request: &FileRequest) -> Duration {
+    match request {
+        FileRequest::Fsync { .. } | FileRequest::Syncfs | FileRequest::Fallocate { .. } => {
+            SYNC_DEADLINE
+        }
+        _ => REQUEST_DEADLINE,
+    }
+}
+
 /// How long a node may take to forget something: longer than one that is cut off runs its programs, which would see what is no more. Two
 /// recalls fit into a request.
 pub const RECALL_DEADLINE: Duration = Duration::from_secs(12);

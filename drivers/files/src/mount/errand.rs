@@ -91,8 +91,8 @@ impl Errand {
         let me = files.0.me;
         if !files.is_settled(me, &request) {
             let payload = Bytes::copy_from_slice(payload);
-            let question = Question { from: me, once: None, request, payload };
-            return files.ask_settled(question, ending(visit, self.in_time()));
+            let done = ending(visit, self.in_time(&request));
+            return files.ask_settled(Question { from: me, once: None, request, payload }, done);
         }
         let quick = files
             .0
@@ -126,7 +126,7 @@ impl Errand {
             }
         };
         let hasty = if is_long { None } else { self.mount.asking.try_begin() };
-        let done = ending(visit, self.in_time());
+        let done = ending(visit, self.in_time(&question.request));
         let Some(hasty) = hasty else { return files.ask_patiently(question, done) };
         files.ask_now(Closed::default(), question, move |answer, payload| {
             drop(hasty);

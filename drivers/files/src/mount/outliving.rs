@@ -7,7 +7,7 @@ use super::{
     Mount,
     telling::{Heard, answer_of},
 };
-use crate::{REQUEST_DEADLINE, once::is_made_once};
+use crate::{REQUEST_DEADLINE, deadline_of, once::is_made_once};
 use bytes::Bytes;
 use dunix_ids::{Ino, VolumeId};
 use dunix_transport::MeshError;
@@ -88,8 +88,13 @@ impl Mount {
         payload: &[u8],
     ) -> Result<(FileAnswer, Bytes), MeshError> {
         let asked = Instant::now();
-        let (body, _calling) =
-            self.files.ask_authority_node(call, payload, REQUEST_DEADLINE).await?;
+        let deadline = match call {
+            FileCall::Ask(request)
+            | FileCall::Change(_, request)
+            | FileCall::Changes(_, _, Some(request)) => deadline_of(request),
+            _ => REQUEST_DEADLINE,
+        };
+        let (body, _calling) = self.files.ask_authority_node(call, payload, deadline).await?;
         let (mut answer, at) = unpack::<FileAnswer>(&body)
             .map_err(|_| MeshError::Unanswered(self.files.authority_node()))?;
         self.delegated().hear(&answer);

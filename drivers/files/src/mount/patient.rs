@@ -1,10 +1,10 @@
 //! Requests that this node's own authority takes its time for: its store may stall, and nobody can kill who waits for the kernel.
 //!
-//! Invariant: each is answered once, by the authority or after [`REQUEST_DEADLINE`] with `EIO`.
+//! Invariant: each is answered once, by the authority or after its [deadline](deadline_of) with `EIO`.
 
 use super::{Mount, errand::Errand};
-use crate::{REQUEST_DEADLINE, held::Changed, lock};
-use dunix_wire::files::{Errno, FileAnswer, FileReply};
+use crate::{deadline_of, held::Changed, lock};
+use dunix_wire::files::{Errno, FileAnswer, FileReply, FileRequest};
 use std::{
     collections::BTreeMap,
     sync::{Arc, MutexGuard},
@@ -25,9 +25,12 @@ pub(super) struct Patient {
 
 impl Errand {
     /// Returns what passes the authority's answer on, unless that is late.
-    pub(super) fn in_time(self) -> impl FnOnce(FileAnswer, Vec<u8>) + Send + 'static {
+    pub(super) fn in_time(
+        self,
+        request: &FileRequest,
+    ) -> impl FnOnce(FileAnswer, Vec<u8>) + Send + use<> {
         let (mount, changed) = (Arc::clone(&self.mount), self.changed);
-        let number = mount.wait_for(self);
+        let number = mount.wait_for(self, Instant::now() + deadline_of(request));
         move |answer, payload: Vec<u8>| {
             let waiting = mount.patient().errands.remove(&number);
             match waiting {
@@ -39,10 +42,10 @@ impl Errand {
 }
 
 impl Mount {
-    fn wait_for(self: &Arc<Self>, errand: Errand) -> u64 {
+    fn wait_for(self: &Arc<Self>, errand: Errand, due: Instant) -> u64 {
         let patient = &mut *self.patient();
         patient.last += 1;
-        patient.errands.insert(patient.last, (Instant::now() + REQUEST_DEADLINE, errand));
+        patient.errands.insert(patient.last, (due, errand));
         if !std::mem::replace(&mut patient.is_watched, true) {
             let mount = Arc::downgrade(self);
             self.files.0.runtime.spawn(async move {
