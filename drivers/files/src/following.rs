@@ -1,12 +1,15 @@
 //! A volume's node keeps all nodes in step with what its machine changes by itself.
 //!
 //! ```text
-//!  news ─► the authority looks what has changed ─► nodes forget that
+//!  news ─► the authority looks what has changed ─► nodes forget that ─► who watches it is told
 //! ```
 
 use crate::{Files, authority::HOST};
+use dunix_ids::{Ino, NodeId};
 use dunix_linux::cpu_clocks::thread_time;
-use dunix_wire::files::Recall;
+use dunix_volume::Grant;
+use dunix_wire::files::{Attr, Happening, Kind, Name, Recall, Time};
+use rustix::fs::inotify::ReadFlags;
 use std::{os::fd::OwnedFd, sync::Arc, time::Duration};
 use tokio::{
     io::{Interest, unix::AsyncFd},
@@ -40,6 +43,76 @@ impl Drop for News {
     }
 }
 
+/// What an authority has found the machine to have changed.
+#[derive(Default)]
+pub(crate) struct Followed {
+    /// What nodes are to forget.
+    pub(crate) recalls: Vec<(NodeId, Recall)>,
+    pub(crate) deeds: Vec<Deed>,
+    /// What is to be recalled before it looks further.
+    pub(crate) grant: Option<Grant>,
+}
+
+/// What the machine has done to a name.
+pub(crate) struct Deed {
+    pub(crate) at: (Ino, Name),
+    /// Several may have become one, and their order is not known.
+    pub(crate) events: ReadFlags,
+    /// The regular file that has lost the name, if nodes know it.
+    pub(crate) displaced: Option<Ino>,
+}
+
+impl Deed {
+    /// What watchers are told, by what the name leads to now, and what the displaced file is if that still is. A rename is a name less and a file
+    /// that is made and written.
+    pub(crate) fn happenings(&self, now: Option<Attr>, displaced: Option<Attr>) -> Vec<Happening> {
+        let has = |events| self.events.intersects(events);
+        let is_new = has(ReadFlags::CREATE | ReadFlags::MOVED_TO);
+        let was_there = has(ReadFlags::DELETE | ReadFlags::MOVED_FROM) && !is_new;
+        let gone = match (self.displaced, now) {
+            (Some(ino), _) => {
+                let left = displaced.unwrap_or_else(|| gone_file(ino));
+                Some(Happening::Removed(Attr { nlink: left.nlink.saturating_add(1), ..left }))
+            }
+            (None, None) if was_there && has(ReadFlags::ISDIR) => {
+                Some(Happening::Left(Kind::Directory))
+            }
+            (None, None) if was_there => Some(Happening::Left(Kind::File)),
+            (None, _) => None,
+        };
+        let Some(Attr { kind, .. }) = now else { return Vec::from_iter(gone) };
+        let has_data = |event| kind == Kind::File && has(event | ReadFlags::MOVED_TO);
+        let all = [
+            gone,
+            is_new.then_some(Happening::Made(kind)),
+            has_data(ReadFlags::MODIFY).then_some(Happening::Written),
+            has(ReadFlags::ATTRIB).then_some(Happening::Described),
+            has_data(ReadFlags::CLOSE_WRITE).then_some(Happening::Closed),
+        ];
+        all.into_iter().flatten().collect()
+    }
+}
+
+/// Stands for a file that is no more, in the instant in which a kernel reports its removal.
+fn gone_file(ino: Ino) -> Attr {
+    let never = Time::default();
+    Attr {
+        ino,
+        kind: Kind::File,
+        mode: 0,
+        nlink: 0,
+        uid: 0,
+        gid: 0,
+        rdev: 0,
+        size: 0,
+        blocks: 0,
+        atime: never,
+        mtime: never,
+        ctime: never,
+        xattrs: false,
+    }
+}
+
 impl Files {
     /// On the volume's node, waits until all nodes see what its machine has changed so far.
     pub async fn catch_up(&self) {
@@ -57,7 +130,7 @@ impl Files {
                 files.0.runtime.spawn_blocking(move || timed(|| store.follow()))
             };
             let mut work = Duration::ZERO;
-            while let Ok(((recalls, grant), spent)) = follow().await {
+            while let Ok((Followed { recalls, mut deeds, grant }, spent)) = follow().await {
                 work += spent;
                 for &(_, recall) in &recalls {
                     // Who is alone with a file answers reads by himself.
@@ -66,6 +139,13 @@ impl Files {
                     files.recall_claim(claim).await;
                 }
                 files.recall(recalls).await;
+                deeds.retain(|deed| files.0.watches.has_any([deed.at.0].into_iter()));
+                if !deeds.is_empty() {
+                    let (teller, store) = (files.clone(), Arc::clone(&authority.store));
+                    let tell = move || deeds.iter().for_each(|it| teller.publish_deed(&*store, it));
+                    // It ends with the runtime.
+                    let _ = files.0.runtime.spawn_blocking(tell).await;
+                }
                 let Some(grant) = grant else { break };
                 files.recall_directory(grant).await;
             }
@@ -128,6 +208,23 @@ fn timed<T>(work: impl FnOnce() -> T) -> (T, Duration) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn deeds_are_told_by_what_has_come_of_them() {
+        use Happening::{Closed, Left, Made, Removed, Written};
+        let told = |events, displaced, now| {
+            Deed { at: (Ino::ROOT, Name(b"f".to_vec())), events, displaced }.happenings(now, None)
+        };
+        let (old, new) = (Attr { nlink: 1, ..gone_file(Ino(7)) }, Some(gone_file(Ino(8))));
+        assert_eq!(told(ReadFlags::MODIFY, None, new), [Written]);
+        let saved = [Removed(old), Made(Kind::File), Written, Closed];
+        assert_eq!(told(ReadFlags::MOVED_TO, Some(old.ino), new), saved);
+        assert_eq!(told(ReadFlags::DELETE | ReadFlags::ISDIR, None, None), [Left(Kind::Directory)]);
+        assert_eq!(
+            told(ReadFlags::CREATE | ReadFlags::MODIFY | ReadFlags::MOVED_FROM, None, None),
+            []
+        );
+    }
 
     #[test]
     fn work_lengthens_the_pause_and_waiting_does_not() {

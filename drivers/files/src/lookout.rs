@@ -23,11 +23,11 @@ pub(crate) enum Suspect {
     Everything,
     /// The names of a directory.
     Directory(Ino),
-    /// A name, and what is below it if that is another directory by now. `is_touched`: the host has done something to it.
+    /// A name, and what is below it if that is another directory by now. `events`: the [`ReadFlags`] of what the host has done to it.
     Entry {
         dir: Ino,
         name: Vec<u8>,
-        is_touched: bool,
+        events: u32,
     },
 }
 
@@ -51,7 +51,7 @@ struct State {
 /// What events tell, by watch.
 #[derive(Default)]
 struct Heard {
-    names: BTreeSet<(i32, Vec<u8>)>,
+    names: HashMap<(i32, Vec<u8>), u32>,
     ended: Vec<i32>,
     has_gaps: bool,
 }
@@ -144,9 +144,9 @@ impl State {
         if heard.has_gaps {
             self.suspects.insert(Suspect::Everything);
         }
-        for (watch, name) in heard.names {
+        for ((watch, name), events) in heard.names {
             for dir in self.directories(watch) {
-                self.suspects.insert(Suspect::Entry { dir, name: name.clone(), is_touched: true });
+                self.suspects.insert(Suspect::Entry { dir, name: name.clone(), events });
             }
         }
         for watch in heard.ended {
@@ -162,7 +162,8 @@ impl Heard {
     fn note(&mut self, event: &inotify::Event<'_>) {
         self.has_gaps |= event.events().contains(ReadFlags::QUEUE_OVERFLOW);
         if let Some(name) = event.file_name() {
-            self.names.insert((event.wd(), name.to_bytes().to_vec()));
+            *self.names.entry((event.wd(), name.to_bytes().to_vec())).or_default() |=
+                event.events().bits();
         } else if event.events().contains(ReadFlags::IGNORED) {
             self.ended.push(event.wd());
         }
@@ -204,7 +205,8 @@ mod tests {
             logs[0].write_all(b"x").unwrap();
         });
         assert_eq!(count, 1000);
-        let later = Suspect::Entry { dir: Ino(1), name: b"a".to_vec(), is_touched: true };
+        let later =
+            Suspect::Entry { dir: Ino(1), name: b"a".to_vec(), events: ReadFlags::MODIFY.bits() };
         assert_eq!(lookout.take(), BTreeSet::from([later]));
         assert!(lookout.take().is_empty());
     }

@@ -71,6 +71,8 @@ pub(crate) struct Reporter {
     now: Mutex<Option<News>>,
     /// Whether the kernel has asked for the name that this is about.
     is_looked_up: AtomicBool,
+    /// Whether news were ever dropped, which is said once.
+    has_dropped: AtomicBool,
     /// With when its threads were started.
     queue: Mutex<Option<(SyncSender<Queued>, Instant)>>,
     /// Held while something is reported.
@@ -116,7 +118,7 @@ impl Files {
         mount.reporter.enqueue(Instant::now(), Queued::News(news), |news| {
             let (mount, viewpoint) = (Arc::downgrade(&mount), viewpoint.clone());
             let run = move || {
-                if let Err(error) = report_all(&mount, viewpoint, &news) {
+                if let Err(error) = report_all(&mount, &viewpoint, &news) {
                     tracing::warn!(%error, "who watches files does not hear of other nodes");
                 }
             };
@@ -175,7 +177,9 @@ impl Reporter {
                 Ok(()) => return,
                 Err(TrySendError::Disconnected(queued)) if now >= *started + START_EVERY => queued,
                 Err(_) => {
-                    tracing::debug!("too much happens for those who watch it");
+                    if !self.has_dropped.swap(true, Ordering::Relaxed) {
+                        tracing::warn!("too much happens: who watches files misses some of it");
+                    }
                     return;
                 }
             };
@@ -308,12 +312,13 @@ fn thread(name: &str) -> std::thread::Builder {
 /// Hands the news to the thread that repeats them, one by one.
 fn report_all(
     mount: &Weak<Mount>,
-    viewpoint: Viewpoint,
+    viewpoint: &Viewpoint,
     queue: &Receiver<Queued>,
 ) -> io::Result<()> {
     let (give, given) = sync_channel(0);
     let (answer, answers) = sync_channel(0);
-    thread("reporter").spawn(move || repeat_all(&viewpoint, &given, &answer))?;
+    let viewpoint = Arc::clone(viewpoint);
+    thread("reporter").spawn(move || repeat_all(viewpoint, &given, &answer))?;
     let ended = || Err(io::ErrorKind::BrokenPipe.into());
     let number = answers.recv().unwrap_or_else(|_| ended())?;
     let mut next = None;
@@ -378,12 +383,14 @@ fn report(mut news: News, attempt: &dyn Fn(&News) -> bool, path: &dyn Fn(Ino) ->
 }
 
 /// Does again what is given, and answers with this thread's number, once before all. Uses no descriptor that it has not opened.
-fn repeat_all(viewpoint: &Viewpoint, given: &Receiver<News>, answer: &SyncSender<io::Result<u32>>) {
+fn repeat_all(viewpoint: Viewpoint, given: &Receiver<News>, answer: &SyncSender<io::Result<u32>>) {
     let number = rustix::thread::gettid().as_raw_pid().cast_unsigned();
     let ((root, device), begun) = match viewpoint() {
         Ok(volume) => (volume, Ok(number)),
         Err(error) => ((PathBuf::new(), 0), Err(error)),
     };
+    // While who waits for the answer has it, too: the last one closes its descriptors, which this thread no longer has.
+    drop(viewpoint);
     let mut said = answer.send(begun);
     while let (Ok(()), Ok(news)) = (&said, given.recv()) {
         said = answer.send(

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  inotify_add_watch(2) ─► [`FileRequest::Watch`] ─► authority: noted, with the names in the directory
-//!  a change by another node ─► answered ─► recalls ─► [`News`] ─► the watcher's node has its kernel report it
+//!  a change by another node, or a [`Deed`] of the machine ─► answered ─► recalls ─► [`News`] ─► the watcher's node has its kernel report it
 //! ```
 //! The changes of a name take [`Turns`], and the [`Outbox`] keeps their news in that order.
 //! Who watches a file has its directory watched. Nobody says when he is done: a node whose processes watch nothing any more
@@ -10,7 +10,8 @@
 
 use crate::{
     Files,
-    authority::{Again, Effort, Serve},
+    authority::{Again, Effort, HOST, Serve},
+    following::Deed,
     lock,
     outbox::Outbox,
     turns::{Turn, Turns},
@@ -36,6 +37,8 @@ const DIRECTORIES_MAX: usize = 1 << 16;
 pub(crate) const SWEEP_AFTER: usize = 1024;
 /// Of so many files in them it is known where they are: what happens to the data of others nobody hears.
 const FILES_MAX: usize = 1 << 20;
+/// Of so many names of each.
+const NAMES_MAX: usize = 16;
 /// What is asked for at a time of a directory's entries.
 const LISTING_BYTES: u32 = 32 << 10;
 /// So long a change waits for another of the same name; then their news may come in any order.
@@ -58,8 +61,8 @@ struct Table {
     watchers: BTreeMap<Ino, BTreeSet<NodeId>>,
     /// How many were asked for since it was looked which are still there.
     added: usize,
-    /// Where the files of these directories are.
-    files: HashMap<Ino, (Ino, Name)>,
+    /// Where the files of these directories are; the first name stands for the others.
+    files: HashMap<Ino, Vec<(Ino, Name)>>,
 }
 
 /// What is about to happen, and who is to hear of it.
@@ -136,12 +139,12 @@ impl Table {
             | FileRequest::Setattr { ino, set: SetAttr { size: Some(_), .. }, .. }
             | FileRequest::Open { ino, open: OpenMode { truncate: true, .. } }
             | FileRequest::CopyRange { to: ino, .. } => {
-                (self.files.get(ino)?.clone(), Coming::Changed(Happening::Written))
+                (self.name_of(*ino)?, Coming::Changed(Happening::Written))
             }
             FileRequest::Setattr { ino, .. }
             | FileRequest::Setxattr { ino, .. }
             | FileRequest::Removexattr { ino, .. } => {
-                (self.files.get(ino)?.clone(), Coming::Changed(Happening::Described))
+                (self.name_of(*ino)?, Coming::Changed(Happening::Described))
             }
             _ => return None,
         };
@@ -168,16 +171,25 @@ impl Table {
         }
     }
 
-    /// A file has this name; one that was known before stands for it still.
+    fn name_of(&self, ino: Ino) -> Option<(Ino, Name)> {
+        self.files.get(&ino)?.first().cloned()
+    }
+
+    /// A file has this name.
     fn found(&mut self, ino: Ino, at: &(Ino, Name)) {
         if self.watchers.contains_key(&at.0) && self.files.len() < FILES_MAX {
-            self.files.entry(ino).or_insert_with(|| at.clone());
+            let names = self.files.entry(ino).or_insert_with(|| vec![at.clone()]);
+            if names.len() < NAMES_MAX && !names.contains(at) {
+                names.push(at.clone());
+            }
         }
     }
 
     /// A file has lost this name.
     fn lost(&mut self, ino: Ino, at: &(Ino, Name)) {
-        if self.files.get(&ino) == Some(at) {
+        let Some(names) = self.files.get_mut(&ino) else { return };
+        names.retain(|name| name != at);
+        if names.is_empty() {
             self.files.remove(&ino);
         }
     }
@@ -241,7 +253,10 @@ impl Watches {
             !watchers.is_empty()
         });
         let Table { watchers, files, .. } = table;
-        files.retain(|_, (dir, _)| watchers.contains_key(dir));
+        files.retain(|_, names| {
+            names.retain(|(dir, _)| watchers.contains_key(dir));
+            !names.is_empty()
+        });
         self.is_used.store(!watchers.is_empty(), Ordering::Relaxed);
     }
 }
@@ -362,10 +377,28 @@ impl Files {
         }
         let (hearers, at) = {
             let table = watches.lock();
-            let Some(at) = table.files.get(&ino).cloned() else { return };
+            let Some(at) = table.name_of(ino) else { return };
             (table.hearers(from, at.0), at)
         };
         drop(self.line_up(hearers, &at, Happening::Closed));
+    }
+
+    /// Tells what the machine has done, once nodes have forgotten what was before. May block.
+    pub(crate) fn publish_deed(&self, authority: &dyn Serve, deed: &Deed) {
+        let (watches, at) = (&self.0.watches, &deed.at);
+        let hearers = watches.lock().hearers(HOST, at.0);
+        let Some(&hearer) = hearers.first() else { return };
+        let _turn = watches.turns.take(vec![at.clone()], TURN_WITHIN);
+        let now = authority.look_up(hearer, at.0, &at.1);
+        {
+            let table = &mut *watches.lock();
+            deed.displaced.iter().for_each(|ino| table.lost(*ino, at));
+            now.iter().for_each(|now| table.found(now.ino, at));
+        }
+        let displaced = deed.displaced.and_then(|ino| authority.look_at(hearer, ino));
+        for what in deed.happenings(now, displaced) {
+            drop(self.line_up(hearers.clone(), at, what));
+        }
     }
 
     fn line_up(

@@ -2,10 +2,11 @@
 //! listener's own.
 
 use crate::{Result, check};
+use rustix::fs::inotify::ReadFlags;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 
 const NAMES: u64 = libc::FAN_CREATE | libc::FAN_DELETE | libc::FAN_MOVE;
-const CONTENTS: u64 = libc::FAN_MODIFY | libc::FAN_ATTRIB;
+const CONTENTS: u64 = libc::FAN_MODIFY | libc::FAN_CLOSE_WRITE | libc::FAN_ATTRIB;
 /// `MAX_HANDLE_SZ`
 const HANDLE_BYTES_MAX: usize = 128;
 /// What `struct file_handle` has before the handle: its length and type.
@@ -14,13 +15,13 @@ const HANDLE_HEAD: usize = 8;
 /// Names a directory within its file system: the bytes of a `struct file_handle`.
 pub type Handle = Vec<u8>;
 
-/// What somebody else has done.
+/// What somebody else has done; events have the bits of inotify(7).
 #[derive(Debug)]
 pub enum Change {
     /// A name leads to another file, or to none.
-    Name(Handle, Vec<u8>),
+    Name(Handle, Vec<u8>, ReadFlags),
     /// The data or attributes of what it leads to; `.` is the directory.
-    File(Handle, Vec<u8>),
+    File(Handle, Vec<u8>, ReadFlags),
     /// The listener himself has renamed something to this: earlier events may mean it by its former name.
     Renamed(Handle, Vec<u8>),
     /// The directory is no more.
@@ -94,11 +95,12 @@ fn change_of(event: &[u8], own: u32) -> Option<Change> {
     }
     let (directory, name) = split_handle(event.get(HANDLE_AT..)?)?;
     let name = name.split(|byte| *byte == 0).next()?.to_vec();
+    let events = ReadFlags::from_bits_retain(word(event, MASK_AT)?);
     Some(match mask {
         _ if is_own => Change::Renamed(directory, name),
         _ if mask & libc::FAN_DELETE_SELF != 0 => Change::Removed(directory),
-        _ if mask & NAMES != 0 => Change::Name(directory, name),
-        _ => Change::File(directory, name),
+        _ if mask & NAMES != 0 => Change::Name(directory, name, events),
+        _ => Change::File(directory, name, events),
     })
 }
 

@@ -1,13 +1,19 @@
 //! How the tree learns what the lower has, and what the host changes there. To the nodes that is one more of them, which caches nothing.
 
 use super::{Ask, Authority, Fail, State};
-use crate::{host::now, lookout::Suspect, lower};
+use crate::{
+    following::{Deed, Followed},
+    host::now,
+    lookout::Suspect,
+    lower,
+};
 use dunix_ids::{Ino, NodeId};
 use dunix_volume::{
     Grant, Need,
     tree::{Drift, LowerFile, Removed},
 };
-use dunix_wire::files::{Attr, Errno, Kind, Recall};
+use dunix_wire::files::{Attr, Errno, Kind, Name, Recall};
+use rustix::fs::inotify::ReadFlags;
 use std::{collections::BTreeSet, fs::File};
 
 /// No node has this number.
@@ -28,7 +34,7 @@ impl Authority {
             Need::Stat(ino, path) => {
                 let learn =
                     || self.lower.stat(&path).map(|stat| self.state().tree.statted(ino, stat));
-                let suspect = |(dir, name)| Suspect::Entry { dir, name, is_touched: false };
+                let suspect = |(dir, name)| Suspect::Entry { dir, name, events: 0 };
                 self.lookout.learning(learn, || self.state().tree.first_entry(ino).map(suspect))
             }
             Need::Refused(errno) => Err(errno),
@@ -50,27 +56,25 @@ impl Authority {
     }
 
     /// [`Serve::follow`](super::Serve::follow).
-    pub(super) fn follow_lower(&self, suspects: &mut Suspects) -> (Recalls, Option<Grant>) {
+    pub(super) fn follow_lower(&self, suspects: &mut Suspects) -> Followed {
         if suspects.is_empty() {
             suspects.extend(self.lookout.take().into_iter().map(|suspect| (suspect, false)));
         }
-        let mut recalls = Vec::new();
+        let mut followed = Followed::default();
         while let Some((suspect, is_ripe)) = suspects.pop() {
             if !is_ripe {
                 let below = self.below(&suspect).unwrap_or_default();
                 suspects.push((suspect, true));
                 suspects.extend(below.into_iter().map(|suspect| (suspect, false)));
-            } else if let Suspect::Entry { dir, name, is_touched } = &suspect {
-                match self.follow_entry((*dir, name), *is_touched) {
-                    Ok(more) => recalls.extend(more),
-                    Err(grant) => {
-                        suspects.push((suspect, true));
-                        return (recalls, Some(grant));
-                    }
+            } else if let Suspect::Entry { dir, name, events } = &suspect {
+                let events = ReadFlags::from_bits_retain(*events);
+                if let Err(grant) = self.follow_entry((*dir, name), events, &mut followed) {
+                    suspects.push((suspect, true));
+                    return Followed { grant: Some(grant), ..followed };
                 }
             }
         }
-        (recalls, None)
+        followed
     }
 
     /// Watches a directory of the lower; says whether that very one was watched before.
@@ -89,10 +93,7 @@ impl Authority {
                 let mut names: BTreeSet<_> = self.state().tree.followed_names(dir).collect();
                 names.extend(self.lower.list(&path).ok()?.into_iter().map(|entry| entry.name));
                 Some(
-                    names
-                        .into_iter()
-                        .map(|name| Suspect::Entry { dir, name, is_touched: false })
-                        .collect(),
+                    names.into_iter().map(|name| Suspect::Entry { dir, name, events: 0 }).collect(),
                 )
             }
             Suspect::Entry { dir, ref name, .. } => {
@@ -103,35 +104,53 @@ impl Authority {
         }
     }
 
-    fn follow_entry(&self, (dir, name): (Ino, &[u8]), is_touched: bool) -> Result<Recalls, Grant> {
+    fn follow_entry(
+        &self,
+        (dir, name): (Ino, &[u8]),
+        events: ReadFlags,
+        Followed { recalls, deeds, .. }: &mut Followed,
+    ) -> Result<(), Grant> {
         let path = self.state().tree.taken_from(dir);
-        let Some(Ok(found)) = path.map(|path| self.lower.find(&path, name)) else {
-            return Ok(Vec::new());
-        };
-        let found = found.map(|found| LowerFile { is_touched, ..found });
+        let Some(Ok(found)) = path.map(|path| self.lower.find(&path, name)) else { return Ok(()) };
+        let found = found.map(|found| LowerFile { is_touched: !events.is_empty(), ..found });
+        let mut deed = Deed { at: (dir, Name(name.to_vec())), events, displaced: None };
         let mut state = self.state();
         let is_free = |ino| state.grants.against(HOST, ino).map_or(Ok(()), Err);
         match (state.tree.drift(dir, name, found.as_ref()), found) {
             (Some(Drift::Edited(ino)), Some(found)) => {
                 is_free(ino)?;
-                Ok(state.follow_edit(ino, found.stat.attr))
+                recalls.extend(state.follow_edit(ino, found.stat.attr));
+                if events.is_empty() {
+                    deed.events = ReadFlags::MODIFY;
+                }
             }
             (Some(Drift::Displaced(old)), found) => {
                 old.into_iter().chain([dir]).try_for_each(is_free)?;
+                let is_file =
+                    |ino: &Ino| state.tree.attr(*ino).is_ok_and(|it| it.kind == Kind::File);
+                deed.displaced = old.filter(is_file);
+                // Its events may be lost, or yet to come.
+                match found {
+                    Some(_) => deed.events |= ReadFlags::CREATE,
+                    None => deed.events = ReadFlags::DELETE | (events & ReadFlags::ISDIR),
+                }
                 let removed = state.tree.follow_name((dir, name), found, now());
                 self.record(&mut state, None);
                 let holders = &mut state.holders;
-                let mut recalls = holders.changed_name(dir, name, HOST, self.now_ms());
+                recalls.extend(holders.changed_name(dir, name, HOST, self.now_ms()));
                 recalls.extend(
                     old.into_iter().chain([dir]).flat_map(|ino| holders.changed_attr(ino, HOST)),
                 );
                 recalls.extend(old.into_iter().flat_map(|ino| holders.lost_name(ino)));
                 drop(state);
                 removed.into_iter().for_each(|removed| self.displaced(removed));
-                Ok(recalls)
             }
-            _ => Ok(Vec::new()),
+            // Of a file that nobody has looked at there is nothing to forget.
+            _ if !events.is_empty() && state.tree.followed(dir, name).is_some() => {}
+            _ => return Ok(()),
         }
+        deeds.push(deed);
+        Ok(())
     }
 
     /// What has the path of a file now is another one.

@@ -55,8 +55,7 @@ use crate::{
 use again::Torn;
 use dunix_ids::{Ino, NodeId, VolumeId};
 use dunix_volume::{
-    Access, Answered, Changed, Content, Grant, Grants, Holders, Need, Streaks, Tree, Weight,
-    tree::Record,
+    Access, Answered, Changed, Content, Grants, Holders, Need, Streaks, Tree, Weight, tree::Record,
 };
 use dunix_wire::files::{
     Errno, FileReply, FileRequest, Kind, Lease, OWN_HANDLE, Once, OpenMode, OwnFile,
@@ -410,7 +409,7 @@ impl Serve for Authority {
         self.lookout.news.as_ref()
     }
 
-    fn follow(&self) -> (Vec<(NodeId, Recall)>, Option<Grant>) {
+    fn follow(&self) -> crate::following::Followed {
         self.follow_lower(&mut lock(&self.suspects))
     }
 

@@ -141,6 +141,14 @@ pub(crate) trait Serve: Send + Sync {
             _ => None,
         }
     }
+    /// The same of an inode.
+    fn look_at(&self, from: NodeId, ino: Ino) -> Option<Attr> {
+        match self.answer(from, &FileRequest::Getattr { ino }, &[], Effort::Any).ok()?.answer.result
+        {
+            Ok(FileReply::Attr(attr, _)) => Some(attr),
+            _ => None,
+        }
+    }
     /// [`dunix_volume::Holders::failed`].
     fn failed(&self, from: NodeId, request: &FileRequest) -> Changed;
     /// [`dunix_volume::Holders::turn`].
@@ -169,8 +177,8 @@ pub(crate) trait Serve: Send + Sync {
     fn reclaim(&self, node: NodeId, opens: &[Reclaim]);
     /// What tells that the machine has changed files by itself.
     fn news(&self) -> Option<&crate::following::News>;
-    /// Takes such changes in. Returns what nodes are to forget, and what is to be recalled before it is called again. May block.
-    fn follow(&self) -> (Vec<(NodeId, Recall)>, Option<dunix_volume::Grant>);
+    /// Takes such changes in. May block.
+    fn follow(&self) -> crate::following::Followed;
     /// Ends all that a node had open or held.
     fn node_gone(&self, node: NodeId);
 

@@ -3,7 +3,8 @@
 
 use super::ahead::is_kernel_before;
 use super::moved::same_here;
-use dunix_conformance::{Lab, Scenario, Verdict, amount};
+use super::volumes::Mounted;
+use dunix_conformance::{Lab, Scenario, Scratch, Verdict, amount};
 use std::{
     io::{BufRead, BufReader, Write},
     process::{Child, ChildStdin, ChildStdout, Stdio},
@@ -14,6 +15,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("changes_show_where_they_are_watched", changes_show_where_they_are_watched),
     Scenario::new("new_files_look_the_same_elsewhere", new_files_look_the_same_elsewhere),
     Scenario::new("changes_are_reported_elsewhere", changes_are_reported_elsewhere),
+    Scenario::new("changes_of_the_machine_are_reported", changes_of_the_machine_are_reported),
     Scenario::new("watches_are_added_after_a_move", watches_are_added_after_a_move),
     Scenario {
         lacks,
@@ -53,7 +55,7 @@ const STEPS: [(&str, &str, &str); 11] = [
 /// Says what inotify(7) reports.
 const WATCHER: &str = include_str!("watches.py");
 /// What a node does, and what is reported of it by the watches of the folder (1) and of its file `old` (2).
-const WATCHED: [(&str, &str); 16] = [
+const WATCHED: [(&str, &str); 19] = [
     ("echo 1 > a", "1 create a, 1 modify a, 1 close_write a"),
     ("echo 2 >> a", "1 modify a, 1 close_write a"),
     ("chmod 600 a", "1 attrib a"),
@@ -69,6 +71,25 @@ const WATCHED: [(&str, &str); 16] = [
     ("rm s l", "1 delete s, 1 delete l"),
     ("echo 5 >> old", "1 modify old, 1 close_write old"),
     ("echo 6 >> own", "1 modify own, 1 close_write own"),
+    ("ln own second", "1 create second"),
+    ("rm own", "1 delete own"),
+    ("echo 7 >> second", "1 modify second, 1 close_write second"),
+    ("mkdir end", "1 create/ end"),
+];
+/// The same of what a program of the machine does, outside of the fabric.
+const OF_THE_MACHINE: [(&str, &str); 10] = [
+    ("echo 1 > a", "1 create a, 1 modify a, 1 close_write a"),
+    ("echo 2 >> a", "1 modify a, 1 close_write a"),
+    ("chmod 664 a", "1 attrib a"),
+    ("rm a", "1 delete a"),
+    ("mkdir d", "1 create/ d"),
+    ("rmdir d", "1 delete/ d"),
+    ("echo 3 >> unseen", "1 modify unseen, 1 close_write unseen"),
+    ("echo 4 >> old", "1 modify old, 2 modify, 1 close_write old, 2 close_write"),
+    (
+        "echo 5 > ../n; mv ../n old",
+        "2 attrib, 2 delete_self, 2 0x8000, 1 delete old, 1 create old, 1 modify old, 1 close_write old",
+    ),
     ("mkdir end", "1 create/ end"),
 ];
 /// What the watcher's own node does before that.
@@ -114,6 +135,32 @@ fn changes_are_reported_elsewhere(lab: &Lab) -> Verdict {
         shells[watcher].ask("exec 3<&-; wait")?;
     }
     shells.into_iter().try_for_each(Shell::end)
+}
+
+/// inotify(7): who edits on the machine has a program of the fabric build again, be it in the tree or in a volume.
+fn changes_of_the_machine_are_reported(lab: &Lab) -> Verdict {
+    let (of_tree, of_volume) = (Scratch::new()?, Scratch::new()?);
+    let path = |scratch: &Scratch| scratch.path().display().to_string();
+    let volume = Mounted::new(lab, "edited", &["--node", "n1", "--path", &path(&of_volume)])?;
+    for (scratch, at) in [(&of_tree, &path(&of_tree)), (&of_volume, &volume.path)] {
+        std::fs::write(scratch.path().join("w.py"), WATCHER).map_err(|error| error.to_string())?;
+        scratch.script("mkdir w; echo 0 | tee w/old > w/unseen")?;
+        let mut shell = Shell::start(lab, "n2")?;
+        let watch = format!("exec 3< <(exec python3 {at}/w.py {at}/w {at}/w/old < /dev/null)");
+        shell.ask(&format!("{watch}; read -u 3 pid"))?;
+        for (step, events) in OF_THE_MACHINE {
+            scratch.script(&format!("cd w; {step}"))?;
+            for event in events.split(", ") {
+                let heard = shell.ask("read -t 10 -u 3 event; echo $event")?;
+                if heard != event {
+                    return Err(format!("`{step}` in {at}: {heard}; not: {event}"));
+                }
+            }
+        }
+        shell.ask("exec 3<&-; wait")?;
+        shell.end()?;
+    }
+    volume.remove()
 }
 
 /// inotify_add_watch(2): also when the process has left the node that its descriptor lives on, with paths as the process sees them.

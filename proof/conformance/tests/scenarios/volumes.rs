@@ -1,6 +1,6 @@
 //! Volumes: parts of the tree with files of their own, the same on every node, and used as all others.
 
-use super::{changes, moved, moved_locks, named, renames, scripts};
+use super::{changes, dialogue::Dialogue, moved, moved_locks, named, renames, scripts};
 use dunix_conformance::{Lab, Outcome, Scenario, Scratch, Verdict, amount, run_within};
 use std::{
     fs,
@@ -20,6 +20,8 @@ use std::{
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("a_directory_is_a_volume", a_directory_is_a_volume),
+    Scenario::new("the_machine_runs_what_was_built", the_machine_runs_what_was_built),
+    Scenario::new("a_removed_fifo_outlasts_removals", a_removed_fifo_outlasts_removals),
     Scenario::new("a_view_leaves_its_directory_alone", a_view_leaves_its_directory_alone),
     Scenario::new("a_volume_in_memory_has_its_size", a_volume_in_memory_has_its_size),
     Scenario::new("what_a_failed_change_has_done_shows", what_a_failed_change_has_done_shows),
@@ -216,6 +218,30 @@ fn a_directory_is_a_volume(lab: &Lab) -> Verdict {
     data.remove()?;
     let left = fs::read_to_string(shared.path().join("from-n3")).unwrap_or_default();
     expect(&left, "0\n")
+}
+
+/// execve(2): a file is busy only while somebody has it open for writing.
+fn the_machine_runs_what_was_built(lab: &Lab) -> Verdict {
+    let shared = Scratch::new()?;
+    let path = shared.path().display().to_string();
+    let volume = Mounted::new(lab, "built", &["--node", "n1", "--path", &path])?;
+    let script = "exec 3> made; cat /bin/true >&3; chmod +x made; exec 4< made 3>&-; echo; cat";
+    let run = ["run", "--node", "n2", "--cwd", &volume.path, "--", "sh", "-euc", script];
+    let (reader, _) = Dialogue::start(lab.command(&run))?;
+    // A node tells of a close within milliseconds, not before it returns.
+    let ran = shared.script("for _ in {1..100}; do ./made && exit; sleep 0.05; done; false")?;
+    reader.end("")?;
+    if ran.status == 0 { volume.remove() } else { Err(ran.to_string()) }
+}
+
+/// fifo(7): scripts keep a FIFO without a name as a semaphore, for as long as they run.
+fn a_removed_fifo_outlasts_removals(lab: &Lab) -> Verdict {
+    let volume = Mounted::new(lab, "fifos", &["--node", "n1", "--size", "16M"])?;
+    let script = "mkfifo p; exec 3<> p; rm p; mkdir {1..300}; rmdir *; stat -Lc '%F %h' /dev/fd/3";
+    let run = ["run", "--node", "n2", "--cwd", &volume.path, "--", "bash", "-c", script];
+    let outcome = dunix(lab, &run)?;
+    expect(&(outcome.stdout + &outcome.stderr), "fifo 0\n")?;
+    volume.remove()
 }
 
 /// All nodes see the changes of a copy-on-write volume, and its directory none; it shows what anybody may read there, as that is now.

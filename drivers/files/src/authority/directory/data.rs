@@ -32,6 +32,7 @@ impl<S: Store> State<S> {
             appending: Arc::default(),
             is_writable,
             opens: 0,
+            writers: 0,
         });
         if is_writable && !shared.is_writable {
             (shared.file, shared.is_writable) = (file, true);
@@ -42,6 +43,7 @@ impl<S: Store> State<S> {
             access => access,
         };
         let access = self.holders.opened(ino, node, access);
+        shared.writers += usize::from(access != Access::Cached);
         self.handles.insert(handle, Handle { node, ino, access });
         if access == Access::Cached {
             self.lasting.insert(handle, ino);
@@ -57,9 +59,10 @@ impl<S: Store> State<S> {
     }
 
     /// Notes the end of an open. Returns the file if nobody has it open any more and no name leads to it.
-    pub(super) fn closed(&mut self, ino: Ino) -> Option<Arc<S::File>> {
+    pub(super) fn closed(&mut self, ino: Ino, access: Access) -> Option<Arc<S::File>> {
         let shared = self.open.get_mut(&ino)?;
         shared.opens -= 1;
+        shared.writers -= usize::from(access != Access::Cached);
         let last = if shared.opens == 0 { self.open.remove(&ino) } else { None };
         last.filter(|_| self.places.path(ino).is_err()).map(|last| last.file)
     }
@@ -83,6 +86,19 @@ impl<S: Store> Directory<S> {
         }
         let found = self.locate(ino)?;
         self.store.open(&found, writes).map(Arc::new)
+    }
+
+    /// Has the readers of a file go on by a descriptor that does not write, if nobody writes any more. Nodes keep their opens for long, and
+    /// meanwhile the machine could not execute it (`ETXTBSY`).
+    pub(super) fn end_writing(&self, ino: Ino) {
+        let is_only_read = |open: &&mut OpenFile<S::File>| open.is_writable && open.writers == 0;
+        let file = self.state().open.get_mut(&ino).filter(is_only_read).map(|it| it.file.clone());
+        let Some(Ok(reading)) = file.as_ref().map(|file| self.store.open(file, false)) else {
+            return;
+        };
+        if let Some(open) = self.state().open.get_mut(&ino).filter(is_only_read) {
+            (open.file, open.is_writable) = (Arc::new(reading), false);
+        }
     }
 
     /// Whether an open file has no name at all. The store is asked only if none is known.

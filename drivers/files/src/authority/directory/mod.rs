@@ -31,7 +31,11 @@ pub(crate) use store::{At, Listed, New, Store, harmless, own};
 pub(crate) use whereabouts::Nearby;
 
 use super::{Again, Census, Done, Effort, Fail, Fence, Handle, Outcome, Serve, Verdict};
-use crate::{following::News, host::io_error, lock};
+use crate::{
+    following::{Followed, News},
+    host::io_error,
+    lock,
+};
 use dunix_ids::{Ino, NodeId, VolumeId};
 use dunix_volume::{Access, Changed, Holders, Places, Weight};
 use dunix_wire::files::{
@@ -92,6 +96,8 @@ struct OpenFile<F> {
     appending: Arc<Mutex<()>>,
     is_writable: bool,
     opens: usize,
+    /// Those of them that are not [cached](Access::Cached): of a steady store, the ones that may write.
+    writers: usize,
 }
 
 /// One request at work.
@@ -220,7 +226,14 @@ impl<S: Store> Directory<S> {
     fn folder(&self, dir: Ino) -> Result<S::File, Errno> {
         // One that was removed has none.
         let path = self.state().places.path(dir).map_err(|_| Errno::ENOENT)?;
-        self.store.find(&path).inspect(|folder| self.mark(dir, folder))
+        let known = self.state().places.file(dir);
+        let folder = self.store.find(&path)?;
+        // Somebody else may have put another one there.
+        if dir != Ino::ROOT && known != self.store.identity(&folder) {
+            return Err(Errno::ESTALE);
+        }
+        self.mark(dir, &folder);
+        Ok(folder)
     }
 }
 
@@ -317,8 +330,8 @@ impl<S: Store> Serve for Directory<S> {
         self.news.as_ref()
     }
 
-    fn follow(&self) -> (Vec<(NodeId, Recall)>, Option<dunix_volume::Grant>) {
-        (self.hear_outsiders(), None)
+    fn follow(&self) -> Followed {
+        self.hear_outsiders()
     }
 
     fn path(&self, dir: Ino) -> Option<Vec<u8>> {
@@ -340,10 +353,11 @@ impl<S: Store> Serve for Directory<S> {
         state.lasting.remove(&handle);
         state.holders.closed(open.ino, node, open.access);
         // A descriptor of a large file that is no more takes its time to close.
-        let closed = state.closed(open.ino);
+        let closed = state.closed(open.ino, open.access);
         drop(state);
-        if let Some(file) = closed {
-            self.rest(open.ino, file);
+        match closed {
+            Some(file) => self.rest(open.ino, file),
+            None => self.end_writing(open.ino),
         }
         (open.access != Access::Cached).then_some(open.ino)
     }
@@ -508,6 +522,21 @@ mod tests {
         directory.state().forget(ino);
         directory.rest(ino, file);
         assert!(directory.state().nameless.get(ino).is_none());
+    }
+
+    #[test]
+    fn a_folder_is_not_what_has_got_its_name() {
+        let place = tempfile::tempdir().unwrap();
+        let (directory, _) = with_a_file(place.path());
+        let (at, name) = (place.path().join("d"), Name("d".into()));
+        fs::create_dir(&at).unwrap();
+        let parent = directory.look_up(NodeId(2), Ino::ROOT, &name).unwrap().ino;
+        fs::rename(&at, place.path().join("former")).unwrap();
+        fs::create_dir(&at).unwrap();
+        let caller = Caller { uid: 0, gid: 0, umask: 0 };
+        let make = FileRequest::Mkdir { parent, name, mode: 0o755, caller };
+        let outcome = directory.answer(NodeId(2), &make, &[], Effort::Any).expect("an answer");
+        assert_eq!(outcome.answer.result, Err(Errno::ESTALE));
     }
 
     #[test]

@@ -7,17 +7,18 @@ use std::{
     sync::Arc,
 };
 
-/// So many are kept; beyond, the one is forgotten that has been kept longest.
+/// So many are kept, and as many FIFOs, which are open for long without anybody here being told; beyond, the one is forgotten that has been kept longest.
 const NAMELESS_MAX: usize = 256;
 
 pub(super) struct Nameless<F> {
     files: HashMap<Ino, Arc<F>>,
-    order: VecDeque<Ino>,
+    /// Of the others, and of FIFOs.
+    orders: [VecDeque<Ino>; 2],
 }
 
 impl<F> Default for Nameless<F> {
     fn default() -> Self {
-        Nameless { files: HashMap::new(), order: VecDeque::new() }
+        Nameless { files: HashMap::new(), orders: Default::default() }
     }
 }
 
@@ -27,18 +28,19 @@ impl<F> Nameless<F> {
     }
 
     /// Keeps a file. Returns the one that makes room.
-    pub(super) fn keep(&mut self, ino: Ino, file: Arc<F>) -> Option<Ino> {
+    pub(super) fn keep(&mut self, ino: Ino, file: Arc<F>, is_fifo: bool) -> Option<Ino> {
+        let order = &mut self.orders[usize::from(is_fifo)];
         if self.files.insert(ino, file).is_none() {
-            self.order.push_back(ino);
+            order.push_back(ino);
         }
-        let oldest = if self.order.len() > NAMELESS_MAX { self.order.pop_front() } else { None };
+        let oldest = if order.len() > NAMELESS_MAX { order.pop_front() } else { None };
         oldest.inspect(|oldest| drop(self.files.remove(oldest)))
     }
 
     /// A name leads to the file again.
     pub(super) fn remove(&mut self, ino: Ino) {
         if self.files.remove(&ino).is_some() {
-            self.order.retain(|kept| *kept != ino);
+            self.orders.iter_mut().for_each(|order| order.retain(|kept| *kept != ino));
         }
     }
 }

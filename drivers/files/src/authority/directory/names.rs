@@ -69,7 +69,8 @@ impl<S: Store> State<S> {
     /// Keeps a descriptor of a file without a known name. A regular file that makes room for it has another name, and keeps its number for when
     /// that is seen: nodes know it by that.
     fn keep_nameless(&mut self, ino: Ino, file: Arc<S::File>) {
-        let oldest = self.nameless.keep(ino, file);
+        let is_fifo = matches!(self.places.file(ino), Ok((_, Kind::Fifo)));
+        let oldest = self.nameless.keep(ino, file, is_fifo);
         if let Some(oldest) =
             oldest.filter(|it| !matches!(self.places.file(*it), Ok((_, Kind::File))))
         {

@@ -2,11 +2,14 @@
 //!
 //! Invariant: a folder is marked before a name in it is told, if it can be.
 
-use super::{Directory, Store};
-use crate::authority::following::{HOST, Recalls};
+use super::{Directory, State, Store};
+use crate::{
+    authority::following::{HOST, Recalls},
+    following::{Deed, Followed},
+};
 use dunix_ids::Ino;
 use dunix_linux::fanotify::{self, Change, Handle};
-use dunix_wire::files::Kind;
+use dunix_wire::files::{Kind, Name};
 use std::{
     collections::HashMap,
     os::fd::{AsFd, BorrowedFd},
@@ -57,9 +60,9 @@ impl<S: Store> Directory<S> {
             marks if marks.handles.contains_key(&dir) => return,
             marks => marks.folders.len() < MARKS_MAX,
         };
-        // Its path may lead to another one by now.
+        // Its path may lead to another one by now; and who watches a file asks for its entries.
         let known = self.state().places.file(dir);
-        if known != self.store.identity(file) {
+        if known != self.store.identity(file) || !matches!(known, Ok((_, Kind::Directory))) {
             return;
         }
         let marked = if has_room {
@@ -77,20 +80,23 @@ impl<S: Store> Directory<S> {
         marks.handles.insert(dir, marked.ok());
     }
 
-    /// Returns what nodes are to forget of the changes so far.
-    pub(super) fn hear_outsiders(&self) -> Recalls {
+    /// Takes in the changes so far.
+    pub(super) fn hear_outsiders(&self) -> Followed {
         let read = |_| fanotify::read(self.news.as_ref()?.events.as_fd()).ok();
         let changes = (0..READS_MAX).map_while(read).flatten();
         let changes = changes.skip_while(|change| matches!(change, Change::Renamed(..)));
-        changes.filter_map(|change| self.recalls_for(&change)).flatten().collect()
+        let mut deeds = Vec::new();
+        let recalls =
+            changes.filter_map(|it| self.recalls_for(&it, &mut deeds)).flatten().collect();
+        Followed { recalls, deeds, grant: None }
     }
 
-    fn recalls_for(&self, change: &Change) -> Option<Recalls> {
+    fn recalls_for(&self, change: &Change, deeds: &mut Vec<Deed>) -> Option<Recalls> {
         let mut state = self.state();
         state.marks.heard += u64::from(!matches!(change, Change::File(..) | Change::Renamed(..)));
         let (handle, name) = match change {
-            Change::Name(handle, name)
-            | Change::File(handle, name)
+            Change::Name(handle, name, _)
+            | Change::File(handle, name, _)
             | Change::Renamed(handle, name) => (handle, name),
             Change::Removed(handle) => {
                 // The next one that is made may get its number.
@@ -124,7 +130,14 @@ impl<S: Store> Directory<S> {
         if matches!(change, Change::Name(..)) {
             recalls.extend(found.into_iter().chain(former).flat_map(|ino| self.state().moved(ino)));
         }
-        let (holders, former) = (&mut self.state().holders, former.filter(|_| former != found));
+        let (State { holders, places, .. }, former) =
+            (&mut *self.state(), former.filter(|_| former != found));
+        if let Change::Name(.., events) | Change::File(.., events) = *change
+            && name != b"."
+        {
+            let displaced = former.filter(|ino| matches!(places.file(*ino), Ok((_, Kind::File))));
+            deeds.push(Deed { at: (dir, Name(name.clone())), events, displaced });
+        }
         for ino in found.into_iter().chain(former) {
             recalls.extend(holders.changed_data(ino, HOST, false).recalls);
         }
