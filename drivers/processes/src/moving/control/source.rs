@@ -6,6 +6,7 @@ use crate::apart::SideBySide;
 use crate::host::{self, Status};
 use crate::inspect::ProcessEvent;
 use crate::moving::descriptors::connections::Departing;
+use crate::moving::memory::dirty_tracking::Tracked;
 use crate::moving::memory::patterns::Pattern;
 use crate::moving::process::freeze::{Freezing, Frozen, TURN_WAIT, give_all_back, thaw_all};
 use crate::moving::process::image::goes_on;
@@ -108,6 +109,11 @@ impl Leaving {
     async fn stay(&mut self, frozen: Vec<Frozen>) {
         self.departing = Arc::default();
         std::mem::take(&mut self.hidden).give_back().await;
+        // Their next move may begin once they are thawed, and would take the tracking for a userfaultfd of their own.
+        for draft in self.drafts.values().filter(|draft| draft.tracked.is_some()).cloned() {
+            let end = move || draft.tracked.iter().for_each(Tracked::end);
+            let _ = self.node.runtime.spawn_blocking(end).await;
+        }
         thaw_all(frozen).await;
     }
 
