@@ -58,7 +58,7 @@ decodable! {
     wire::processes::relay: { StreamOpening StreamHeader Follows Redirection Turn Direction BorneKind BorneMessage Stage Capacity Settled EndImage }
     wire::processes::rehoming: { ObjectImage PipeLink ListenerImage NamedImage Successor ConnectedImage EndNames UnixNames }
     wire::processes::resident: {
-        ResidentImage DraftImage DraftPages HeldLock LockedFile KernelPages Identity Rights Privileges MemoryLayout Mapping Backing MemoryObject Copied PrecopyHeader SliceHeader MemoryKind MemoryFile MemorySegment
+        ResidentImage DraftImage DraftPages HeldLock LockedFile Bookmark KernelPages Identity Rights Privileges MemoryLayout Mapping Backing MemoryObject Copied PrecopyHeader SliceHeader MemoryKind MemoryFile MemorySegment
         MappedFile ProgramImage PipeImage PipeRelay PairImage SocketImage ConnectionImage FileImage Common
         RangePolicy ThreadImage SignalImage Timers Running PosixTimer
     }

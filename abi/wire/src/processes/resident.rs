@@ -81,6 +81,8 @@ pub struct ResidentImage {
     pub locks: Vec<HeldLock>,
     /// Its descriptions of those files that go by no name; at most [`LOCKS_MAX`].
     pub locked_files: Vec<LockedFile>,
+    /// At most [`BOOKMARKS_MAX`].
+    pub bookmarks: Vec<Bookmark>,
     /// What its descriptions have locked in memory that goes along; at most [`LOCKS_MAX`].
     pub memory_locks: Vec<DescriptionLock>,
     /// Of those mappings that have one.
@@ -153,6 +155,20 @@ pub struct LockedFile {
     pub inode: u64,
     /// `O_RDONLY`, `O_WRONLY` or `O_RDWR`.
     pub access: u32,
+}
+
+/// Most lists of its own mappings in which a process keeps its place; in further ones it keeps its offset.
+pub const BOOKMARKS_MAX: usize = 16;
+
+/// How far a process has read its own `maps` or `smaps` (proc(5)).
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Bookmark {
+    /// A descriptor of the list.
+    pub fd: i32,
+    /// Where the first mapping starts of which it has read nothing; `u64::MAX` if there is none.
+    pub next: u64,
+    /// Bytes that it has yet to read of the one before.
+    pub unread: u32,
 }
 
 /// A lock of a process on the bytes `first..=last` of a file (fcntl(2), `F_SETLK`).
@@ -317,6 +333,8 @@ pub enum Backing {
     Shared { file: MappedFile, offset: u64, writable: bool },
     /// A [`MemoryObject`], by its place in the image. `writable`: it may be written by this mapping.
     Object { object: u32, offset: u64, writable: bool },
+    /// As `Shared`, of a file that is found by no name: it is opened by its number. Never in a checkpoint, whose numbers may be anybody's.
+    Nameless { inode: u64, offset: u64, writable: bool },
 }
 
 /// Which file a mapping shows.
@@ -342,19 +360,27 @@ pub struct ProgramImage {
 }
 
 impl Backing {
-    /// The file that it shows, if it is one of the tree.
+    /// The file that it shows, if that has a name in the tree.
     #[must_use]
     pub const fn file(&self) -> Option<&MappedFile> {
         match self {
             Backing::Private { file, .. } | Backing::Shared { file, .. } => Some(file),
-            Backing::Shim | Backing::Anonymous | Backing::Object { .. } => None,
+            Backing::Shim
+            | Backing::Anonymous
+            | Backing::Object { .. }
+            | Backing::Nameless { .. } => None,
         }
     }
 
-    /// Whether nobody else sees what the process writes there, if it can.
+    /// Whether it needs no descriptor from the daemon, and nobody else sees what the process writes there, if it can.
     #[must_use]
     pub const fn is_unshared(&self) -> bool {
-        !matches!(self, Backing::Shared { writable: true, .. } | Backing::Object { .. })
+        !matches!(
+            self,
+            Backing::Shared { writable: true, .. }
+                | Backing::Object { .. }
+                | Backing::Nameless { .. }
+        )
     }
 }
 

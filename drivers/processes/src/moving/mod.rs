@@ -37,6 +37,7 @@ pub use checkpoint::rights::Asker;
 pub(crate) use control::admission::Promised;
 pub(crate) use control::handover::Moves;
 pub(crate) use control::request::ChildMove;
+pub(crate) use descriptors::bookmarks::bookmark;
 pub(crate) use descriptors::connections::{
     Begin, MadeConnection, new_to_relay, relayable, socket_image,
 };

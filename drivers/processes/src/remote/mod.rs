@@ -47,7 +47,7 @@ pub(crate) use image::capture::{Capture, Unmovable};
 pub(crate) use image::epoll_sets::sharers_of_sets;
 pub(crate) use image::fixups::Late;
 pub(crate) use image::for_checkpoint::{Fate, Imaged};
-pub(crate) use image::for_move::{bound_object, shared_file};
+pub(crate) use image::for_move::{MESSAGE_QUEUE, bound_object, shared_file};
 pub(crate) use image::offer::{
     DROPPED, Offer, directory, name_of, numbered_root, shared_inode, way_to_root,
 };

@@ -76,7 +76,10 @@ fn run_passes_statuses_on(lab: &Lab) -> Verdict {
 fn obstacles_are_explained(lab: &Lab) -> Verdict {
     const IO_SETUP: &str = "c.syscall(206, 1, ctypes.byref(ctypes.c_long()))";
     const UNSHARE: &str = "c.unshare(0x20000)";
-    for (call, moves) in [("0", true), (IO_SETUP, true), (UNSHARE, false)] {
+    const QUEUE: &str = "c.mq_open(b'/explained', 0o102, 0o600, None); c.mq_unlink(b'/explained')";
+    const SEMAPHORE: &str = "import atexit; atexit.register(c.semctl, c.semget(0, 1, 0o600), 0, 0)";
+    let bound = [UNSHARE, QUEUE, SEMAPHORE].map(|call| (call, false));
+    for (call, moves) in [("0", true), (IO_SETUP, true)].into_iter().chain(bound) {
         let program = format!(
             "import ctypes, os, sys; c = ctypes.CDLL(None); {call}; print(os.getpid(), flush=True); sys.stdin.read()"
         );

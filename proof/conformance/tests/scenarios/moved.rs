@@ -58,6 +58,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::long("thousands_of_descriptors_move_on", |lab| thousands_move(lab, "12")),
     Scenario::new("rights_of_threads_move", |lab| threads(lab, "moved")),
     Scenario::new("rights_of_threads_count", |lab| threads(lab, "calls")),
+    Scenario::new("restartable_sequences_move", |lab| threads(lab, "sequences")),
     Scenario::new("threads_find_one_another", |lab| threads(lab, "siblings")),
     Scenario::new("threads_keep_what_they_unshare", |lab| threads(lab, "apart")),
     Scenario::new("processes_keep_what_they_have_in_common", |lab| threads(lab, "common")),
@@ -76,6 +77,9 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         same_here(lab, include_str!("wake_op.py"), "")
     }),
     Scenario::new("locks_of_nameless_files_move", |lab| unnamed(lab, "files")),
+    Scenario::new("mappings_of_nameless_files_move", |lab| unnamed(lab, "shared")),
+    Scenario::new("mappings_longer_than_the_machine_move", |lab| unnamed(lab, "vast")),
+    Scenario::new("lists_of_mappings_are_read_on", |lab| unnamed(lab, "listed")),
     Scenario::new("locks_of_mapped_memory_move", |lab| unnamed(lab, "memory")),
     Scenario::new("files_about_threads_move", |lab| unnamed(lab, "threads")),
     Scenario::new("files_about_threads_keep_jails_and_locks", |lab| unnamed(lab, "staying")),

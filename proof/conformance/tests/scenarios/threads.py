@@ -247,4 +247,16 @@ def folders_locked():
         assert time.monotonic() - began < 11, 'a recall has run out of time'
     print(os.wait()[1])
 
+def sequences():
+    """rseq(2): the kernel goes on telling each thread which processor it is on, in the area that the C library has registered."""
+    libc = ctypes.CDLL(None)
+    libc.pthread_self.restype = ctypes.c_long
+    def is_told():
+        told = ctypes.c_int.from_address(libc.pthread_self() + ctypes.c_long.in_dll(libc, '__rseq_offset').value + 4)
+        all = os.sched_getaffinity(0)
+        print([os.sched_setaffinity(0, {cpu}) or told.value == cpu for cpu in sorted(all)[:2] * 2])
+        os.sched_setaffinity(0, all)
+    (second := threading.Thread(target=lambda: (move(), is_told()))).start()
+    second.join(), is_told()
+
 globals()[sys.argv[1]]()

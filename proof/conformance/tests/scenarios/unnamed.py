@@ -1,5 +1,5 @@
 # What a process has by a name or a number that the next node does not know.
-import fcntl, mmap, os, select, socket, subprocess, sys, threading
+import ctypes, fcntl, mmap, os, select, socket, subprocess, sys, threading
 from nodes import IS_FABRIC, move, next_node
 
 def is_held(fd, at):
@@ -29,6 +29,45 @@ def memory():
         fcntl.lockf(fd, fcntl.LOCK_EX, 1, 0)
         for _ in range(2): move(), print(is_held(fd, 0), is_held(fd, 1))
     print(is_held(fd, 0))
+
+def shared():
+    """mmap(2): a file stays mapped when it has lost its name, and is the same for all who have it."""
+    temporary = os.open('.', os.O_RDWR | os.O_TMPFILE)
+    cache = os.open('cache', os.O_RDWR | os.O_CREAT)
+    os.ftruncate(temporary, 8192), os.write(cache, b'first'.ljust(8192))
+    written, read = mmap.mmap(temporary, 8192), mmap.mmap(os.open('cache', os.O_RDONLY), 4096, prot=mmap.PROT_READ)
+    # Of this one it has no descriptor.
+    libc, long = ctypes.CDLL(None), ctypes.c_long
+    libc.mmap.restype = long
+    os.ftruncate(fd := os.open('only', os.O_RDWR | os.O_CREAT), 8192)
+    only = (ctypes.c_char * 4).from_address(libc.mmap(None, long(4096), 3, mmap.MAP_SHARED, fd, long(4096)))
+    os.close(fd), os.unlink('only'), os.mknod('new'), os.rename('new', 'cache')
+    for at in range(4):
+        written[4096 + at] = only[at] = 65 + at
+        move()
+        os.pwrite(cache, b'%d' % at, at), os.pwrite(temporary, b'%d' % at, at)
+        print(written[:4], os.pread(temporary, 4, 4096), read[:5], only.raw)
+    lines = [line.split(None, 5) for line in open('/proc/self/maps') if line.split()[1] in ('rw-s', 'r--s')]
+    print(sum(int(line[4]) in (os.fstat(temporary).st_ino, os.fstat(cache).st_ino) and line[5].endswith('(deleted)\n') for line in lines))
+
+def vast():
+    """mmap(2): the kernel joins mappings to one that it would not give at once."""
+    half = os.sysconf('SC_PHYS_PAGES') // 2 * 4096
+    parts = [mmap.mmap(-1, half, flags=mmap.MAP_PRIVATE) for _ in range(8)]
+    for at, part in enumerate(parts): part[-1] = at
+    def longest(): return max(int(end, 16) - int(start, 16) for start, end in (line.split()[0].split('-') for line in open('/proc/self/maps')))
+    move(), print([part[-1] for part in parts], longest() >= 7 * half)
+
+def listed():
+    """proc_pid_maps(5): a reader goes on behind the mapping that he was last told of, whatever has changed before that."""
+    low = lambda at: ctypes.CDLL(None).mmap(ctypes.c_long(at), ctypes.c_long(4096), 1, 0x32, -1, ctypes.c_long(0))
+    for at, name in (0x20000, 'maps'), (0x10000, 'smaps'):
+        first = open(f'/proc/self/{name}', 'rb').readline().split()[:3]
+        begun, done = os.open(f'/proc/self/{name}', os.O_RDONLY), os.open(f'/proc/self/{name}', os.O_RDONLY)
+        read = os.read(begun, 5)
+        while os.read(done, 4096): pass
+        low(at), move()
+        print((read + os.read(begun, 4096)).split()[:3] == first, os.read(done, 9))
 
 def threads():
     """proc(5): a file about a thread stays that thread's, with one offset for its duplicates."""

@@ -204,6 +204,7 @@ mod tests {
             locks: Vec::new(),
             policies: Vec::new(),
             locked_files: Vec::new(),
+            bookmarks: Vec::new(),
             memory_locks: Vec::new(),
             guards: Vec::new(),
             keys: 0,

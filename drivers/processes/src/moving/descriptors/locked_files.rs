@@ -9,7 +9,7 @@ use crate::remote::Rebuilt;
 use dunix_linux::Errno;
 use dunix_wire::processes::Refusal;
 use dunix_wire::processes::resident::LockedFile;
-use rustix::fs::OFlags;
+use rustix::{fd::OwnedFd, fs::OFlags};
 
 /// Puts the files in the place of the placeholders that the process would open.
 pub(crate) async fn open(
@@ -22,11 +22,18 @@ pub(crate) async fn open(
         let Some(at) = rebuilt.opens.iter().position(|it| it.numbers.contains(&fd)) else {
             continue;
         };
-        let (extension, access) = (node.extension.clone(), OFlags::from_bits_retain(access));
-        let opening = node.runtime.spawn_blocking(move || extension.open_by_number(inode, access));
-        let file = opening.await.unwrap_or(Err(Errno::IO));
+        let file = node.open_by_number(inode, OFlags::from_bits_retain(access)).await;
         rebuilt.descriptors.push(file.map_err(|errno| host(errno, "opening a locked file"))?);
         rebuilt.numbers.push(rebuilt.opens.remove(at).numbers);
     }
     Ok(())
+}
+
+impl Node {
+    /// Opens a regular file of the tree with this daemon's rights.
+    pub(crate) async fn open_by_number(&self, ino: u64, access: OFlags) -> Result<OwnedFd, Errno> {
+        let extension = self.extension.clone();
+        let opening = self.runtime.spawn_blocking(move || extension.open_by_number(ino, access));
+        opening.await.unwrap_or(Err(Errno::IO))
+    }
 }

@@ -11,8 +11,10 @@
 //! - [`written_files`] - files that are written are opened side by side
 //! - [`locked_files`] - locked files without a name are opened by their numbers
 //! - [`thread_files`] - files of `/proc` about threads are opened when those are there
+//! - [`bookmarks`] - the list of its own mappings is read on at the same address
 //! - [`sigio`] - descriptions that signal their process
 
+pub(super) mod bookmarks;
 pub(super) mod connections;
 pub(super) mod files;
 pub(super) mod handles;

@@ -298,8 +298,19 @@ impl Describer<'_> {
             (true, Some(file)) => {
                 Ok((Backing::Shared { file, offset, writable: area.has(b"mw") }, false))
             }
+            (true, None) if self.can_be_opened_by_number(area) => {
+                let (inode, writable) = (area.inode, area.has(b"mw"));
+                Ok((Backing::Nameless { inode, offset, writable }, false))
+            }
             (true, None) => Err(unmovable(area)),
         }
+    }
+
+    /// Whether it shows a file of the tree, and its process is in a move, which keeps that open meanwhile.
+    fn can_be_opened_by_number(&self, area: &Area) -> bool {
+        self.objects.wish.is_some()
+            && self.node.arena.device_of(area.inode) == Some(area.st_dev())
+            && !self.node.extension.has_write_lease(area.inode)
     }
 
     /// Where to look for pages that travel, if there may be any.
@@ -311,7 +322,9 @@ impl Describer<'_> {
     ) -> Result<Option<Look>, Refusal> {
         let mut range = area.start..area.end;
         let has_any = match (&mapping.backing, &area.details) {
-            (Backing::Shared { .. } | Backing::Object { .. }, _) => false,
+            (Backing::Shared { .. } | Backing::Object { .. } | Backing::Nameless { .. }, _) => {
+                false
+            }
             // The state of the vDSO's getrandom(2) lies there: each copy of an image would draw the same bytes.
             _ if mapping.flags & MAPPING_DROPPABLE != 0 => false,
             (Backing::Anonymous, _) if is_whole => {

@@ -9,7 +9,7 @@ mod threads;
 
 use super::image::Facts;
 use super::pending::Member;
-use super::restore::{self, Batch};
+use super::restore::{self, Batch, Offered};
 use super::shell::{FIRST, Shell};
 use super::{clocks, program, removed_cwd};
 use crate::balance::Settled;
@@ -18,7 +18,7 @@ use crate::moving::checkpoint::load::Given;
 use crate::moving::checkpoint::{dump, rights};
 use crate::moving::control::admission::Room;
 use crate::moving::descriptors::written_files::Written;
-use crate::moving::descriptors::{handles, locked_files, sigio, thread_files};
+use crate::moving::descriptors::{bookmarks, handles, locked_files, sigio, thread_files};
 use crate::moving::memory::dirty_tracking::held_by;
 use crate::moving::memory::draft::{Laid, kept, not_kept};
 use crate::moving::memory::kernel_pages;
@@ -39,6 +39,7 @@ use dunix_migration::PREPARE_WAIT_MAX;
 use dunix_wire::processes::image::UNDRAINED_MAX;
 use dunix_wire::processes::resident::{Backing, Mapping, ResidentImage, Rights, ThreadImage};
 use dunix_wire::processes::{PagesHeader, ProcessRecord, Refusal, SharedName};
+use rustix::fs::OFlags;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -133,7 +134,9 @@ impl Arrival {
     /// The files of the tree that it shares for writing.
     pub(crate) fn shared_files(&self) -> Vec<SharedName> {
         let shared = |mapping: &Mapping| match &mapping.backing {
-            Backing::Shared { file, .. } if mapping.protection & smaps::WRITE != 0 => file.inode,
+            _ if mapping.protection & smaps::WRITE == 0 => None,
+            Backing::Shared { file, .. } => file.inode,
+            Backing::Nameless { inode, .. } => Some(*inode),
             _ => None,
         };
         self.image
@@ -465,7 +468,8 @@ impl Maker {
         shell: &Shell,
         rebuilt: (Rebuilt, Option<Written>),
     ) -> Result<Furnished, Refusal> {
-        let (Rebuilt { mut descriptors, numbers, opens, table, relays, late }, written) = rebuilt;
+        let (Rebuilt { mut descriptors, numbers, mut opens, table, relays, late }, written) =
+            rebuilt;
         let (node, image, hall) = (self.node.clone(), self.image.clone(), &shell.hall);
         let remote = table.descriptors();
         (self.particulars.remote_fds, self.high_fds) =
@@ -482,6 +486,7 @@ impl Maker {
         hall.offer_descriptors(descriptors.into_iter().zip(numbers).collect());
         hall.lend_descriptors(written.as_ref().map(Written::lend).unwrap_or_default());
         let own = shell.capabilities;
+        bookmarks::turn_to(&image.bookmarks, hall.host_pid, &mut opens);
         let (mut batch, mut opened) = restore::descriptors(&opens);
         handles::receive(&mut batch, &wrapped, &image.descriptors);
         restore::layout_of(&mut batch, &image.memory);
@@ -573,11 +578,11 @@ impl Maker {
         }
         restore::unmap(&mut batch, not_kept(there, &kept).iter());
         let shared = restore::Shared::of(image, |object| self.objects.segment(object));
-        let opened = (1..).zip(&shared.files).map(|(number, &(object, is_writable))| {
-            let opened = self.objects.open(object, is_writable);
-            opened.map(|fd| (fd, vec![number])).map_err(|e| host(e, "opening shared memory"))
-        });
-        hall.offer_descriptors(opened.collect::<Result<_, Refusal>>()?);
+        let mut opened = Vec::new();
+        for (number, &(offered, is_writable)) in (1..).zip(&shared.files) {
+            opened.push((self.open_to_map(offered, is_writable).await?, vec![number]));
+        }
+        hall.offer_descriptors(opened);
         restore::map(&mut batch, &new, areas, &shared)?;
         let wants_huge_pages = image.late.is_empty() && image.held_bytes >= HUGE_PAGE_BYTES;
         if has_huge_pages != wants_huge_pages {
@@ -587,6 +592,21 @@ impl Maker {
         mappings::check_mapped(&self.node, hall.host_pid, &new)?;
         let spread = self.objects.spread_in(&image.mappings);
         self.node.serve_memory((hall, FIRST), spread).await
+    }
+
+    async fn open_to_map(&self, offered: Offered, is_writable: bool) -> Result<OwnedFd, Refusal> {
+        match offered {
+            Offered::Object(object) => {
+                self.objects.open(object, is_writable).map_err(|e| host(e, "opening shared memory"))
+            }
+            // It would be opened with this daemon's rights, and an image gives none.
+            Offered::Nameless(_) if self.given.is_some() => Err(Refusal::Protocol),
+            Offered::Nameless(inode) => {
+                let access = if is_writable { OFlags::RDWR } else { OFlags::RDONLY };
+                let opened = self.node.open_by_number(inode, access).await;
+                opened.map_err(|errno| host(errno, "opening a mapped file without a name"))
+            }
+        }
     }
 
     async fn rebuild(&self, host_pid: u32) -> Result<(Rebuilt, Option<Written>), Refusal> {

@@ -217,8 +217,7 @@ pub(crate) fn describe(
     let (ipc, attached) = (ipc.ok_or(Refusal::Ended)?, subject.objects.segments());
     if let Some(bond) = ipc.bond(&attached) {
         node.with_ipc(subject.pid, |ipc| ipc.note_refusal(bond));
-        let what = "it knows numbers of this node's System V IPC".into();
-        return Err(Refusal::KernelState { what });
+        return Err(bound_by_ipc());
     }
     let parked = records_of(&subject).map_err(reading)?;
     let auxv = dunix_linux::read_bytes(format!("/proc/{host_pid}/auxv")).map_err(unread)?;
@@ -292,6 +291,7 @@ pub(crate) fn describe(
         segments: ipc.segments(&attached),
         locks,
         locked_files: std::mem::take(&mut offer.locked_files),
+        bookmarks: std::mem::take(&mut offer.bookmarks),
         memory_locks: std::mem::take(&mut offer.memory_locks),
         policies: said.policies.clone(),
         guards: protections::guards_of(host_pid, &parked)?,
@@ -426,6 +426,10 @@ fn threads_of(
         });
     }
     Ok(threads)
+}
+
+pub(crate) fn bound_by_ipc() -> Refusal {
+    Refusal::KernelState { what: "it knows numbers of this node's System V IPC".into() }
 }
 
 /// How many filters for system calls this daemon was started under.

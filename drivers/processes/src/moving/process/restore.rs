@@ -5,7 +5,7 @@
 use crate::moving::checkpoint::rights::Asker;
 use crate::moving::memory::mappings::{OWN, SHIM_DATA, USER_END};
 use crate::moving::memory::postcopy::TAKE;
-use crate::moving::memory::smaps::Area;
+use crate::moving::memory::smaps::{self, Area};
 use crate::moving::memory::{kernel_pages, policies};
 use crate::moving::parked::script::{Outcome, Script, host};
 use crate::moving::parked::syscalls::*;
@@ -80,6 +80,7 @@ pub(crate) fn check_memory(
                 Backing::Private { ref file, .. } | Backing::Shared { ref file, .. } => {
                     is_path(&file.path)
                 }
+                Backing::Nameless { offset, .. } => offset.is_multiple_of(PAGE),
                 Backing::Shim | Backing::Anonymous => true,
             }
     });
@@ -139,6 +140,7 @@ pub(crate) fn check(
         && image.policies.iter().all(policies::is_sound)
         && image.locks.len() <= LOCKS_MAX
         && image.locked_files.len() <= LOCKS_MAX
+        && image.bookmarks.len() <= BOOKMARKS_MAX
         && image.locks.iter().all(HeldLock::is_sound)
         && image.memory_locks.len() <= LOCKS_MAX
         && image.memory_locks.iter().all(|held| held.lock.is_sound())
@@ -165,27 +167,46 @@ pub(crate) fn access_of(asker: &Asker) -> Script {
     script
 }
 
-/// The memory objects that a process maps.
+/// What a process maps and cannot open by a name.
 #[derive(Default)]
 pub(crate) struct Shared {
     /// Each with whether it may write it. Offered by their places here, from 1 on.
-    pub(crate) files: Vec<(u32, bool)>,
-    /// Those that are attached by a number instead.
+    pub(crate) files: Vec<(Offered, bool)>,
+    /// Memory objects that are attached by a number instead.
     pub(crate) segments: BTreeMap<u32, i32>,
+}
+
+/// What the daemon opens for a process to map.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Offered {
+    Object(u32),
+    /// A file of the tree, by its number.
+    Nameless(u64),
+}
+
+/// What is offered for a mapping, and whether it may write that.
+fn offered_for(backing: &Backing) -> Option<(Offered, bool)> {
+    match *backing {
+        Backing::Object { object, writable, .. } => Some((Offered::Object(object), writable)),
+        Backing::Nameless { inode, writable, .. } => Some((Offered::Nameless(inode), writable)),
+        _ => None,
+    }
 }
 
 impl Shared {
     /// `segment`: the number of an object that is one.
     pub(crate) fn of(image: &ResidentImage, segment: impl Fn(u32) -> Option<i32>) -> Shared {
-        let mapped = image.mappings.iter().filter_map(|mapping| match mapping.backing {
-            Backing::Object { object, writable, .. } => Some((object, writable)),
-            _ => None,
-        });
-        let mapped: BTreeSet<(u32, bool)> = mapped.collect();
-        let segments = mapped.iter().filter_map(|(object, _)| Some((*object, segment(*object)?)));
-        let segments: BTreeMap<u32, i32> = segments.collect();
-        let is_file = |(object, _): &(u32, bool)| !segments.contains_key(object);
-        Shared { files: mapped.into_iter().filter(is_file).collect(), segments }
+        let mapped = image.mappings.iter().filter_map(|mapping| offered_for(&mapping.backing));
+        let mut shared = Shared::default();
+        for (offered, is_writable) in mapped.collect::<BTreeSet<_>>() {
+            match offered {
+                Offered::Object(object) if let Some(id) = segment(object) => {
+                    shared.segments.insert(object, id);
+                }
+                _ => shared.files.push((offered, is_writable)),
+            }
+        }
+        shared
     }
 }
 
@@ -234,16 +255,22 @@ pub(crate) fn map(
             {
                 attach(batch.room(2, 0), mapping, *id, *writable);
             }
-            Backing::Object { object, offset, writable } => {
-                let at = shared.files.iter().position(|mapped| *mapped == (*object, *writable));
+            backing @ (Backing::Object { offset, .. } | Backing::Nameless { offset, .. }) => {
+                let at = shared.files.iter().position(|it| Some(*it) == offered_for(backing));
                 let fd = at.map_or(u64::MAX, |at| at as u64 + 1);
+                if matches!(backing, Backing::Nameless { writable: true, .. }) {
+                    announce_mapping(batch.room(2, 64), fd);
+                }
                 let (bytes, protection) =
                     (mapping.end - mapping.start, u64::from(mapping.protection));
                 let flags = flags_of(mapping) | MAP_SHARED;
                 let args = [mapping.start, bytes, protection, flags, fd, *offset];
                 batch.room(1, 0).must(doing(mapping), MMAP, args);
             }
-            backing => map_one(batch.room(6, 4300), mapping, backing, &mut open),
+            Backing::Anonymous => map_memory(batch, mapping),
+            Backing::Private { file, offset } | Backing::Shared { file, offset, .. } => {
+                map_file(batch.room(6, 4300), mapping, (file, *offset), &mut open);
+            }
         }
     }
     close(batch.room(1, 0), &mut open);
@@ -277,30 +304,34 @@ fn is_covered(shell: &[Area], mapping: &Mapping) -> bool {
     at >= mapping.end
 }
 
-/// Maps memory or a file. `open`: what is open at number 0 from an earlier mapping; most files have several, one after the
+/// Maps private memory. The kernel has joined what a process got by several calls, and refuses one call for more than its machine has
+/// (`vm.overcommit_memory`); so that is asked for in pieces, which it joins again.
+fn map_memory(batch: &mut Batch, mapping: &Mapping) {
+    const GIB: u64 = 1 << 30;
+    let kind = if mapping.flags & MAPPING_DROPPABLE == 0 { MAP_PRIVATE } else { MAP_DROPPABLE };
+    let (protection, flags) = (mapping.protection.into(), flags_of(mapping) | MAP_ANONYMOUS | kind);
+    let bytes = mapping.end - mapping.start;
+    let is_counted = mapping.protection & smaps::WRITE != 0
+        && mapping.flags & (MAPPING_NO_RESERVE | MAPPING_HUGE_PAGES | MAPPING_GROWS_DOWN) == 0;
+    let most = || (crate::host::memory_bytes() / 2).next_multiple_of(GIB);
+    let piece = if is_counted && bytes > GIB { most() } else { bytes };
+    for start in (0..bytes.div_ceil(piece)).map(|at| mapping.start + at * piece) {
+        let args = [start, piece.min(mapping.end - start), protection, flags, u64::MAX, 0];
+        batch.room(1, 0).must(doing(mapping), MMAP, args);
+    }
+}
+
+/// Maps a file from an offset on. `open`: what is open at number 0 from an earlier mapping; most files have several, one after the
 /// other.
-fn map_one<'a>(
+fn map_file<'a>(
     script: &mut Script,
     mapping: &Mapping,
-    backing: &'a Backing,
+    (file, offset): (&'a MappedFile, u64),
     open: &mut Option<&'a MappedFile>,
 ) {
-    let flags = flags_of(mapping);
-    let (start, bytes) = (mapping.start, mapping.end - mapping.start);
-    let protection = u64::from(mapping.protection);
-    let (file, offset, access, kind) = match backing {
-        Backing::Private { file, offset } => (file, *offset, 0, MAP_PRIVATE),
-        Backing::Shared { file, offset, writable } => {
-            (file, *offset, if *writable { O_RDWR } else { 0 }, MAP_SHARED)
-        }
-        _ => {
-            let is_droppable = mapping.flags & MAPPING_DROPPABLE != 0;
-            let flags =
-                flags | MAP_ANONYMOUS | if is_droppable { MAP_DROPPABLE } else { MAP_PRIVATE };
-            let args = [start, bytes, protection, flags, u64::MAX, 0];
-            script.must(doing(mapping), MMAP, args);
-            return;
-        }
+    let (access, kind) = match mapping.backing {
+        Backing::Shared { writable, .. } => (if writable { O_RDWR } else { 0 }, MAP_SHARED),
+        _ => (0, MAP_PRIVATE),
     };
     let may_stay = access == 0;
     if !may_stay || *open != Some(file) {
@@ -310,17 +341,23 @@ fn map_one<'a>(
         script.must("opening a mapped file", OPENAT, [AT_FDCWD, name, access, 0, 0, 0]);
         *open = Some(file);
     }
-    if matches!(backing, Backing::Shared { writable: true, .. }) {
-        let name = script.put(tree::MAPS.to_bytes_with_nul());
-        script.may(FGETXATTR, [0, name, 0, 0, 0, 0]);
-        // Has the kernel ask for the size.
-        script.may(LSEEK, [0, 0, SEEK_END, 0, 0, 0]);
+    if access == O_RDWR {
+        announce_mapping(script, 0);
     }
-    let args = [start, bytes, protection, flags | kind, 0, offset];
+    let (bytes, protection) = (mapping.end - mapping.start, mapping.protection.into());
+    let args = [mapping.start, bytes, protection, flags_of(mapping) | kind, 0, offset];
     script.must("mapping a file", MMAP, args);
     if !may_stay {
         close(script, open);
     }
+}
+
+/// Tells a file's volume that it is about to be mapped for writing.
+fn announce_mapping(script: &mut Script, fd: u64) {
+    let name = script.put(tree::MAPS.to_bytes_with_nul());
+    script.may(FGETXATTR, [fd, name, 0, 0, 0, 0]);
+    // Has the kernel ask for the size.
+    script.may(LSEEK, [fd, 0, SEEK_END, 0, 0, 0]);
 }
 
 /// Those of mmap(2), whatever it shows.

@@ -13,7 +13,7 @@ pub(super) mod named;
 pub(super) mod objects;
 pub(super) mod precopy;
 pub(super) mod rebuilt;
-mod segments;
+pub(super) mod segments;
 pub(super) mod sharers;
 pub(super) mod spread;
 pub(super) mod spread_file;

@@ -9,7 +9,7 @@ use dunix_wire::processes::{IpcKind, SharedName};
 use std::sync::{Arc, Mutex};
 
 /// The number of the segment that a mapping shows.
-pub(super) fn number_of(area: &Area) -> Option<i32> {
+pub(crate) fn number_of(area: &Area) -> Option<i32> {
     area.is_segment().then(|| i32::try_from(area.inode).ok()).flatten()
 }
 

@@ -9,13 +9,13 @@ use super::fixups::ARMED;
 use super::offer::name_in_tree;
 use super::timerfd;
 use crate::host;
-use crate::moving::{OWN_THREADS, thread_file};
+use crate::moving::{OWN_THREADS, bookmark, thread_file};
 use crate::node::Node;
 use crate::remote::MEMORY_FOLDER;
 use dunix_linux::{Errno, kcmp, notices};
 use dunix_wire::processes::DescriptorImage;
 use dunix_wire::processes::image::{DescriptorKind, EpollDuplicate, RemoteKind};
-use dunix_wire::processes::resident::{FileImage, HeldLock, LOCKS_MAX, LockedFile};
+use dunix_wire::processes::resident::{BOOKMARKS_MAX, FileImage, HeldLock, LOCKS_MAX, LockedFile};
 use rustix::fs::{FileType, OFlags, SeekFrom, Stat, fcntl_getfl, fstat, major, minor};
 use rustix::net::{ipproto, sockopt};
 use std::collections::BTreeMap;
@@ -24,6 +24,7 @@ use std::os::fd::{AsFd, OwnedFd};
 /// Most descriptors that are looked at for all members of an epoll set that have lost their numbers; then its process stays.
 const LOOKS_MAX: usize = 16_384;
 
+pub(crate) const MESSAGE_QUEUE: &str = "a POSIX message queue";
 const TOO_MANY_LOCKS: &str = "a file with more locks than a move takes along";
 
 /// Kernel objects that are about this node or about memory, and so cannot be left behind.
@@ -158,7 +159,7 @@ impl Capture {
         }
         let file_system = self.offer.node.file_system_of(fd, stat.st_dev)?;
         if file_system == QUEUES && !is_directory {
-            return Err(Unmovable::Descriptor { fd: number, what: "a POSIX message queue" });
+            return Err(Unmovable::Descriptor { fd: number, what: MESSAGE_QUEUE });
         }
         if file_system == PROC
             && let Some(path) = own_proc(fd, stat, self.host_pid)?
@@ -174,6 +175,9 @@ impl Capture {
                 return Err(Unmovable::Descriptor { fd: number, what });
             }
             let offset = rustix::fs::seek(fd, SeekFrom::Current(0))?;
+            if self.offer.bookmarks.len() < BOOKMARKS_MAX {
+                self.offer.bookmarks.extend(bookmark(number, (fd, offset), &path));
+            }
             let flags = fcntl_getfl(fd)?.bits();
             return Ok(DescriptorKind::File { path, flags, offset, inode: None });
         }

@@ -10,7 +10,7 @@ use dunix_ids::{NodeId, ObjectId};
 use dunix_linux::Errno;
 use dunix_wire::checkpoint::DescriptionLock;
 use dunix_wire::processes::image::DescriptorKind;
-use dunix_wire::processes::resident::{HeldLock, LockedFile};
+use dunix_wire::processes::resident::{Bookmark, HeldLock, LockedFile};
 use dunix_wire::processes::{DescriptorImage, ProcessesMessage};
 use rustix::fs::{Mode, OFlags, ResolveFlags, Stat, fstat, open, openat2};
 use std::collections::BTreeSet;
@@ -30,6 +30,7 @@ pub(crate) struct Offer {
     pub(crate) locks: Vec<(HeldLock, u64)>,
     /// Descriptions of those files that go by no name.
     pub(crate) locked_files: Vec<LockedFile>,
+    pub(crate) bookmarks: Vec<Bookmark>,
     /// Locks of descriptions of memory that goes along.
     pub(crate) memory_locks: Vec<DescriptionLock>,
     /// An exec closes a socket, or a file with a lock.
@@ -54,6 +55,7 @@ impl Offer {
             descriptors,
             locks,
             locked_files: Vec::new(),
+            bookmarks: Vec::new(),
             memory_locks: Vec::new(),
             closes_something,
             passed_on,
