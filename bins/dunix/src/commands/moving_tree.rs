@@ -67,8 +67,9 @@ struct Progress {
     apart: BTreeSet<Pid>,
     /// The nodes that do not take a tree, by its top.
     declined: BTreeMap<Pid, Vec<String>>,
-    /// They run where they are to, or are no more.
-    done: BTreeSet<Pid>,
+    /// They run where they are to.
+    arrived: BTreeSet<Pid>,
+    ended: BTreeSet<Pid>,
     stay: BTreeMap<Pid, MoveRefused>,
     /// To be asked once more.
     later: BTreeMap<Pid, MoveRefused>,
@@ -80,14 +81,14 @@ pub(super) async fn run(fabric: &Fabric, args: &MoveArgs) -> Result<(), Failure>
     let find = |processes: &[ProcessInfo]| tree(processes, args.pid);
     let place =
         async |trees: &[Vec<String>]| Ok::<_, Failure>(vec![args.node.clone(); trees.len()]);
-    if move_all(fabric, how, find, place).await? {
+    if move_all(fabric, how, find, place).await?.contains(&args.pid) {
         return Ok(());
     }
     Err(Failure::failed(format!("no process {}; see dunix ps", args.pid)))
 }
 
 /// Moves all that `find` finds, until there is nothing left. `place` says a node for each of some trees, and is told which ones have declined
-/// that. Returns whether there was anything.
+/// that. Returns who has arrived, or was there already.
 ///
 /// # Errors
 /// Names who stays, and why.
@@ -96,15 +97,15 @@ pub(super) async fn move_all(
     how: How,
     find: impl Fn(&[ProcessInfo]) -> Vec<Pid>,
     mut place: impl AsyncFnMut(&[Vec<String>]) -> Result<Vec<String>, Failure>,
-) -> Result<bool, Failure> {
+) -> Result<BTreeSet<Pid>, Failure> {
     let mut progress = Progress::default();
     for look in 0..LOOKS_MAX {
         let processes = client::processes(fabric).await?;
         let mut found = find(&processes);
-        found.retain(|pid| !progress.done.contains(pid) && !progress.stay.contains_key(pid));
+        found.retain(|pid| !progress.is_settled(*pid));
         progress.later.clear();
         if found.is_empty() {
-            return progress.judge().map(|()| look > 0);
+            return progress.judge();
         }
         for some in tops(&processes, &found).chunks(AT_ONCE) {
             let declined = |pid| progress.declined.get(pid).cloned().unwrap_or_default();
@@ -125,7 +126,7 @@ pub(super) async fn move_all(
     if progress.later.is_empty() {
         return Err(Failure::failed("the processes fork faster than they can be moved"));
     }
-    progress.judge().map(|()| true)
+    progress.judge()
 }
 
 fn company(with_children: bool) -> Company {
@@ -241,6 +242,10 @@ async fn move_some(
 }
 
 impl Progress {
+    fn is_settled(&self, pid: Pid) -> bool {
+        self.arrived.contains(&pid) || self.ended.contains(&pid) || self.stay.contains_key(&pid)
+    }
+
     /// Notes what came of a move, and prints what is certain.
     fn note(
         &mut self,
@@ -272,11 +277,11 @@ impl Progress {
                 }
                 self.stay.insert(pid, refused.clone());
             }
-            MoveOutcome::Refused(_) => {
-                self.done.insert(pid);
+            MoveOutcome::Refused(refused) => {
+                if refused.gone { &mut self.ended } else { &mut self.arrived }.insert(pid);
             }
             MoveOutcome::Moved(moved) => {
-                self.done.extend([pid].iter().chain(&moved.companions));
+                self.arrived.extend([pid].iter().chain(&moved.companions));
                 if !json {
                     return writeln!(stdout, "{}", in_words(pid, moved, ""));
                 }
@@ -289,7 +294,7 @@ impl Progress {
         Ok(())
     }
 
-    fn judge(&self) -> Result<(), Failure> {
+    fn judge(&self) -> Result<BTreeSet<Pid>, Failure> {
         let all: BTreeMap<_, _> = self.stay.iter().chain(&self.later).collect();
         let why = |(pid, refused): (&Pid, &MoveRefused)| {
             let what = if refused.gone { "is lost" } else { whereabouts(refused) };
@@ -297,7 +302,11 @@ impl Progress {
         };
         let lines: Vec<String> =
             all.into_iter().map(|(pid, refused)| why((pid, refused))).collect();
-        if lines.is_empty() { Ok(()) } else { Err(Failure::failed(lines.join("\ndunix: "))) }
+        if lines.is_empty() {
+            Ok(self.arrived.clone())
+        } else {
+            Err(Failure::failed(lines.join("\ndunix: ")))
+        }
     }
 }
 
