@@ -4,6 +4,9 @@ use crate::{Lab, Outcome, run_within};
 use serde_json::Value;
 use std::{path::Path, time::Duration};
 
+/// Reasons that a storm gives only by a defect: none of its nodes dies, or lacks anything.
+const DEFECTS: [&str; 4] = ["protocol", "lost-with-target", "target-died", "node-not-live"];
+
 /// The storm's report (`dunix lab --storm --json`).
 pub struct Report(Value);
 
@@ -24,7 +27,7 @@ impl Report {
     }
 
     /// Whether enough was moved, for what is asked of a process that stays, and every refusal has a
-    /// reason that `documented` knows.
+    /// reason that `documented` knows, and that is no defect.
     pub fn judge(&self, percent: u64, documented: &dyn Fn(&str) -> bool) -> Result<(), String> {
         let done = self.count("done");
         let gone = self.count("ended") + self.count("overtaken");
@@ -32,6 +35,9 @@ impl Report {
         let wrong = |what: &str| Err(format!("{what}: {self}"));
         if let Some(reason) = self.refused().find(|reason| !documented(reason)) {
             return wrong(&format!("{reason} is no documented reason"));
+        }
+        if let Some(reason) = self.refused().find(|reason| DEFECTS.contains(&reason.as_str())) {
+            return wrong(&format!("{reason} is a defect"));
         }
         if self.0["failed"].as_object().is_some_and(|failed| !failed.is_empty()) {
             return wrong("moves without an answer");
@@ -66,7 +72,7 @@ mod tests {
 
     #[test]
     fn reports_are_judged() {
-        let known = |reason: &str| reason == "stopped";
+        let known = |reason: &str| reason != "other";
         let judge = |text: &str| report(text).judge(80, &known);
         let counts = r#""asked":20,"done":8,"ended":8,"overtaken":2"#;
         assert!(
@@ -74,6 +80,7 @@ mod tests {
                 .is_ok()
         );
         assert!(judge(&format!(r#"{{{counts},"refused":{{"other":{{"count":2}}}}}}"#)).is_err());
+        assert!(judge(&format!(r#"{{{counts},"refused":{{"protocol":{{"count":1}}}}}}"#)).is_err());
         assert!(judge(&format!(r#"{{{counts},"refused":{{}},"failed":{{"x":1}}}}"#)).is_err());
         assert!(judge(r#"{"asked":10,"done":7,"refused":{}}"#).is_err());
         assert!(judge(r#"{"asked":10,"ended":10,"done":0,"refused":{}}"#).is_err());

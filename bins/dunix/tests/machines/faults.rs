@@ -44,6 +44,10 @@ const FAULTS: [Fault; 16] = [
     ("whole.after", TARGET, false),
 ];
 
+/// With `--safe` it needs the source no more once it runs at the target.
+const SAFE_FAULTS: [Fault; 2] =
+    [("committed.before", SOURCE, true), ("committed.after", SOURCE, true)];
+
 /// A process that counts, started on the first node and moved to [`SOURCE`].
 struct Counting {
     client: Child,
@@ -114,9 +118,10 @@ pub(crate) fn cut_off_at(step: &str, link: &Link, node: u32, machine: &Machine) 
     link.cut(node as usize - 1);
 }
 
-fn check(faults: &[Fault], death: Death) {
+/// `options`: of `dunix move`.
+fn check(name: &str, faults: &[Fault], death: Death, options: &[&str]) {
     let link = Link::new(3);
-    let keys = Keys::new(if death == Death::Killed { "killed" } else { "unheard" }, 3);
+    let keys = Keys::new(name, 3);
     let one = up(&link, &keys, 1);
     let mut others: Vec<Machine> = [SOURCE, TARGET].map(|node| up(&link, &keys, node)).into();
     let mut dead = None;
@@ -135,7 +140,8 @@ fn check(faults: &[Fault], death: Death) {
         let begun = Instant::now();
         let mut counting = Counting::start(&one);
         let target = format!("n{TARGET}");
-        let mut moving = one.command(&["move", &counting.pid, &target]);
+        let mut moving =
+            one.command(&[&["move", "--json"], options, &[&counting.pid, &target]].concat());
         // A refusal is shown at once: it tells why a step is waited for in vain.
         let moving = moving.stdout(Stdio::piped()).stderr(Stdio::inherit()).spawn();
         let machine = &mut others[(victim - SOURCE) as usize];
@@ -152,6 +158,11 @@ fn check(faults: &[Fault], death: Death) {
         dead = Some(victim);
         let nodes = nodes_of(&one.dunix(&["ps", "--json"]), MARK);
         assert_eq!(nodes.len(), usize::from(lives), "{step}: it runs at {nodes:?}");
+        assert!(!moved.status.success() || nodes == [u64::from(TARGET)], "{step}: {moved:?}");
+        if victim == TARGET {
+            let reason = if lives { "target-died" } else { "lost-" };
+            assert!(String::from_utf8_lossy(&moved.stdout).contains(reason), "{step}: {moved:?}");
+        }
         if lives {
             one.dunix(&["kill", "-s", "KILL", &counting.pid]);
         }
@@ -166,13 +177,18 @@ fn check(faults: &[Fault], death: Death) {
 fn a_node_dies_at_each_step_of_a_move() {
     let mut faults = FAULTS.to_vec();
     faults.retain(|(step, ..)| is_full() || step.ends_with(".after"));
-    check(&faults, Death::Killed);
+    check("killed", &faults, Death::Killed, &[]);
+}
+
+#[test]
+fn a_safe_move_outlives_its_source() {
+    check("safe", &SAFE_FAULTS[..if is_full() { 2 } else { 1 }], Death::Killed, &["--safe"]);
 }
 
 #[test]
 #[ignore = "takes minutes: part of `cargo xtask test --full`"]
 fn a_node_is_cut_off_at_each_step_of_a_move() {
-    check(&FAULTS, Death::CutOff);
+    check("unheard", &FAULTS, Death::CutOff, &[]);
 }
 
 /// Once it has all its pages, a process has left nothing behind.
