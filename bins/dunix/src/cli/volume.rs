@@ -49,7 +49,8 @@ pub enum VolumeCommand {
 /// With --path it is a directory of the machine where this command runs, whose root decides that: nothing outside of it can be
 /// reached. Its files are changed for good. Owners have the same numbers in the fabric as on the disk, up to 65535; the fabric's root
 /// may do there what the machine's may, but cannot make set-id programs or devices. What other programs of this machine
-/// change there shows a moment later. On a file system of a network, what is changed from outside the fabric may never show.
+/// change there shows a moment later, but their locks and the fabric's do not exclude each other.
+/// On a file system of a network, what is changed from outside the fabric may never show.
 /// It must not be, contain or lie in the directory of another volume of the same node, unless one of them is made with --cow.
 ///
 /// With --cow the directory is never written: programs see what every user of this machine may read there, as root's, but not what is
