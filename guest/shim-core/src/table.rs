@@ -515,6 +515,8 @@ table! {
     332 STATX Trap, "the path may name a process under /proc or be /proc/self/exe";
     333 IO_PGETEVENTS Refuse(Errno::ENOSYS), "waits under a mask in a structure; rarely used";
     334 RSEQ Trap, "the area that the kernel writes is noted for a move";
+    335 URETPROBE Refuse(Errno::ENOSYS), "for the kernel's own probes, which no filter sees";
+    336 UPROBE Refuse(Errno::ENOSYS), "for the kernel's own probes, which no filter sees";
     424 PIDFD_SEND_SIGNAL Trap, "the target is a process of the fabric";
     425 IO_URING_SETUP Refuse(Errno::ENOSYS), "runs calls that no filter sees";
     426 IO_URING_ENTER Refuse(Errno::ENOSYS), "runs calls that no filter sees";
@@ -554,6 +556,16 @@ table! {
     460 LSM_SET_SELF_ATTR Refuse(Errno::ENOSYS), "newer than what the shim understands";
     461 LSM_LIST_MODULES Refuse(Errno::ENOSYS), "newer than what the shim understands";
     462 MSEAL Refuse(Errno::ENOSYS), "newer than what the shim understands";
+    463 SETXATTRAT Refuse(Errno::ENOSYS), "newer than what the shim understands";
+    464 GETXATTRAT Refuse(Errno::ENOSYS), "newer than what the shim understands";
+    465 LISTXATTRAT Refuse(Errno::ENOSYS), "newer than what the shim understands";
+    466 REMOVEXATTRAT Refuse(Errno::ENOSYS), "newer than what the shim understands";
+    467 OPEN_TREE_ATTR Refuse(Errno::ENOSYS), "newer than what the shim understands";
+    468 FILE_GETATTR Refuse(Errno::ENOSYS), "newer than what the shim understands";
+    469 FILE_SETATTR Refuse(Errno::ENOSYS), "newer than what the shim understands";
+    470 LISTNS Refuse(Errno::ENOSYS), "newer than what the shim understands";
+    471 RSEQ_SLICE_YIELD Refuse(Errno::ENOSYS), "newer than what the shim understands";
+    472 FCHROOT Refuse(Errno::ENOSYS), "newer than what the shim understands";
 }
 
 #[cfg(test)]
