@@ -1,6 +1,6 @@
 """A user's process does the shim's part itself, and lies."""
-import ctypes, errno, mmap, os, signal, struct, subprocess, sys, threading
-from nodes import IS_FABRIC, SHIM, as_the_shim, attempt, become, move, next_node, node, ring, stays
+import ctypes, errno, mmap, os, random, resource, signal, struct, subprocess, sys, threading, time
+from nodes import IS_FABRIC, SHIM, amount, as_the_shim, attempt, become, move, next_node, node, ring, stays
 
 LIBC = ctypes.CDLL(None, use_errno=True)
 # `abi/guest-abi/src/layout.rs`
@@ -107,6 +107,25 @@ def refusals():
         assert list(answers.values()) == ['EAFNOSUPPORT', 'EPERM', 'ENOSYS', 'ENOSYS', 'EPERM', 'EPERM'], answers
         move()
     print('refused')
+
+def scribbled():
+    """Who overwrites the shim's data or his thread's block, or jumps into its text, harms himself at most: he is moved or not, and can be killed."""
+    DATA, THREAD_BYTES = SHIM + 0x7_8000, 96 * 1024
+    for seed in range(amount(6, 18) if IS_FABRIC else 0):
+        chance, (told, tell) = random.Random(seed), os.pipe()
+        if (child := os.fork()) == 0:
+            become(), resource.setrlimit(resource.RLIMIT_CORE, (0, 0)), os.close(2), os.setsid(), os.write(tell, b'.')
+            start, end = [(DATA, SLOTS), (FIRST_THREAD, SHIM + 0x1e_0000 + THREAD_BYTES), (SHIM + 0x1000, SHIM + 0x4_0000)][seed % 3]
+            at = chance.randrange(start, end - 256)
+            if seed % 3 == 2: ctypes.CFUNCTYPE(None)(at)()
+            else: ctypes.memmove(at, chance.randbytes(end - at), end - at)
+            while True: attempt(os.stat, '/proc/self/exe'), time.sleep(.001)
+        os.read(told, 1), os.close(told), os.close(tell)
+        moved = subprocess.run([os.environ['DUNIX'], 'move', str(child), next_node(os.getpid())], capture_output=True)
+        assert moved.returncode in (0, 1), (seed, moved)
+        attempt(os.killpg, child, signal.SIGKILL), os.waitpid(child, 0)
+    for _ in range(3): move()
+    print('all nodes go on')
 
 signal.alarm(60), os.chmod('.', 0o777)
 globals()[sys.argv[1]]()

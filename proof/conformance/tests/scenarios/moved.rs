@@ -279,6 +279,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("names_and_lists_give_no_rights", |lab| forged(lab, "modes")),
     Scenario::new("open_files_of_processes_give_no_rights", |lab| forged(lab, "texts")),
     Scenario::new("users_look_into_their_equals_alone", |lab| forged(lab, "onlookers")),
+    Scenario::new("who_overwrites_the_shim_harms_no_node", |lab| lied(lab, "scribbled")),
     Scenario::new("given_up_execs_stall_no_node", |lab| lied(lab, "tickets")),
     Scenario::new("a_late_mapping_misses_the_next_program", |lab| lied(lab, "mappings")),
     Scenario::new("own_namespaces_give_no_rights_by_a_move", |lab| lied(lab, "capabilities")),

@@ -42,6 +42,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("calls_go_by_the_present_owner", calls_go_by_the_present_owner),
     Scenario::new("volumes_go_by_the_present_owner", volumes_go_by_the_present_owner),
     Scenario::new("volumes_are_used_as_the_tree", volumes_are_used_as_the_tree),
+    Scenario::long("views_and_memory_are_used_as_the_tree", views_and_memory_are_used_as_the_tree),
     Scenario::long("volumes_are_used_as_the_tree_for_long", volumes_are_used_as_the_tree_for_long),
 ];
 
@@ -86,7 +87,8 @@ pub(super) const LONG: [&str; 11] = [
 ];
 
 /// Those that ask nothing of a volume that others do not.
-const REPEATING: [&str; 18] = [
+const REPEATING: [&str; 19] = [
+    "changes_of_the_machine_are_reported",
     "shared_offset_concurrent",
     "neighbours_wait_their_turn",
     "locks_exclude",
@@ -683,6 +685,18 @@ fn volumes_are_used_as_the_tree(lab: &Lab) -> Verdict {
 
 fn volumes_are_used_as_the_tree_for_long(lab: &Lab) -> Verdict {
     use_a_directory_as_the_tree(lab, is_for_long)
+}
+
+fn views_and_memory_are_used_as_the_tree(lab: &Lab) -> Verdict {
+    let lower = Scratch::new()?;
+    let path = lower.path().display().to_string();
+    for source in [&["--cow", "--path", &path][..], &["--size", "256M"]] {
+        let volume = Mounted::new(lab, "kind", &[&["--node", "n2"], source].concat())?;
+        use_as_the_tree(lab, &volume, |name| !is_for_long(name))
+            .map_err(|error| format!("{source:?}: {error}"))?;
+        volume.remove()?;
+    }
+    Ok(())
 }
 
 fn is_for_long(name: &str) -> bool {
