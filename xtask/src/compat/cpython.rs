@@ -9,8 +9,8 @@ use anyhow::{Context, Result};
 use std::{fs, path::Path, process::Command};
 
 const RUNNER: &str = include_str!("runner.py");
-/// Modules, and how long one run may take in seconds.
-const MODULES: [(&str, u64); 60] = [
+/// The modules that ask more of a system than to read their own files, and how long one run may take in seconds.
+const MODULES: [(&str, u64); 87] = [
     ("test_wait3", 60),
     ("test_wait4", 60),
     ("test_fork1", 60),
@@ -71,6 +71,33 @@ const MODULES: [(&str, u64); 60] = [
     ("test_multiprocessing_spawn", 600),
     ("test_multiprocessing_forkserver", 600),
     ("test_multiprocessing_main_handling", 240),
+    ("test_ioctl", 240),
+    ("test_readline", 240),
+    ("test_curses", 240),
+    ("test_ctypes", 240),
+    ("test_dbm", 240),
+    ("test_tarfile", 240),
+    ("test_zipfile", 240),
+    ("test_compileall", 240),
+    ("test_filecmp", 240),
+    ("test_fileinput", 240),
+    ("test_pwd", 240),
+    ("test_grp", 240),
+    ("test_getpass", 240),
+    ("test_uuid", 240),
+    ("test_platform", 240),
+    ("test_repl", 240),
+    ("test_cmd_line_script", 240),
+    ("test_runpy", 240),
+    ("test_asyncore", 240),
+    ("test_imaplib", 240),
+    ("test_telnetlib", 240),
+    ("test_wsgiref", 240),
+    ("test_xmlrpc", 240),
+    ("test_urllib2_localnet", 240),
+    ("test_httplib", 240),
+    ("test_cgi", 240),
+    ("test_sched", 240),
 ];
 
 /// Installs the tests of the machine's Python.
