@@ -7,6 +7,7 @@ use dunix_scenarios::amount;
 use std::{
     fs::{self, File, OpenOptions},
     io::{ErrorKind, Read, Seek, SeekFrom, Write},
+    os::fd::AsRawFd,
     os::unix::fs::{FileExt, MetadataExt, PermissionsExt, symlink},
     path::Path,
     thread,
@@ -720,10 +721,13 @@ fn a_directory_is_changed_itself_and_is_all_that_shows() {
         fs::write(&secret, "secret").expect("write");
         // Nor by a link that somebody on the host puts in the place of a directory.
         assert_eq!(text(&fabric.at(1, "e/sub/deep")), "deep");
+        // By its name the caller's kernel would find the link, and follow it among the caller's own files.
+        let held = File::open(fabric.at(1, "e/sub")).expect("open");
+        let below = |name| format!("/proc/self/fd/{}/{name}", held.as_raw_fd());
         fs::rename(fabric.lower.join("e/sub"), fabric.lower.join("old")).expect("rename");
         symlink("../..", fabric.lower.join("e/sub")).expect("symlink");
-        assert!(fs::metadata(fabric.at(1, "e/sub/secret")).is_err());
-        assert!(fs::write(fabric.at(1, "e/sub/made"), "").is_err());
+        assert!(fs::metadata(below("secret")).is_err());
+        assert!(fs::write(below("made"), "").is_err());
         assert!(!fabric.lower.with_file_name("made").exists());
     });
 }
