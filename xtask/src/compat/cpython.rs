@@ -9,8 +9,8 @@ use anyhow::{Context, Result};
 use std::{fs, path::Path, process::Command};
 
 const RUNNER: &str = include_str!("runner.py");
-/// The modules that ask more of a system than to read their own files, and how long one run may take in seconds.
-const MODULES: [(&str, u64); 87] = [
+/// Modules about the system rather than the language, and how long one run may take in seconds.
+const MODULES: [(&str, u64); 85] = [
     ("test_wait3", 60),
     ("test_wait4", 60),
     ("test_fork1", 60),
@@ -71,9 +71,7 @@ const MODULES: [(&str, u64); 87] = [
     ("test_multiprocessing_spawn", 600),
     ("test_multiprocessing_forkserver", 600),
     ("test_multiprocessing_main_handling", 240),
-    ("test_ioctl", 240),
     ("test_readline", 240),
-    ("test_curses", 240),
     ("test_ctypes", 240),
     ("test_dbm", 240),
     ("test_tarfile", 240),
