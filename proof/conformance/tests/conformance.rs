@@ -6,8 +6,8 @@ use dunix_conformance::{Scenario, main as run};
 use scenarios::{
     ahead, brief, bulk, changes, checkpoints, commands, companions, confined, connections,
     datagrams, descriptors, devices, drains, extremes, faults, limits, memory, moved, moved_locks,
-    named, native, posix, privileges, processes, quotas, renames, scripts, stewards, strict,
-    terminals, tracing, volumes, waits, walks,
+    named, native, posix, privileges, processes, quotas, renames, scripts, servers, stewards,
+    strict, terminals, tracing, volumes, waits, walks,
 };
 use std::process::ExitCode;
 
@@ -43,6 +43,7 @@ fn main() -> ExitCode {
         connections::SCENARIOS,
         drains::SCENARIOS,
         volumes::SCENARIOS,
+        servers::SCENARIOS,
         stewards::SCENARIOS,
         extremes::SCENARIOS,
         quotas::SCENARIOS,

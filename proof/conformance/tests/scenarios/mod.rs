@@ -29,6 +29,7 @@ pub(crate) mod processes;
 pub(crate) mod quotas;
 pub(crate) mod renames;
 pub(crate) mod scripts;
+pub(crate) mod servers;
 pub(crate) mod stewards;
 pub(crate) mod strict;
 pub(crate) mod terminals;
