@@ -25,7 +25,10 @@
 #include <time.h>
 #include <unistd.h>
 
-static volatile int signals;
+// Far beyond any stall of the machine: a wait whose time is up says so, though a signal has come before.
+enum { LIMIT_S = 10 };
+
+static volatile int signals, unblocking_signal;
 static int pipe_fds[2], full_fds[2], pair[2], listener, queue, semaphore, epoll_fd;
 static volatile int *word;
 static pid_t child;
@@ -33,7 +36,7 @@ static void (*unblock)(void);
 
 static void handler(int signal) {
     (void)signal;
-    if (++signals == 2 && unblock) unblock();
+    if (++signals == unblocking_signal && unblock) unblock();
 }
 
 static void arm(void) {
@@ -66,22 +69,22 @@ static long do_recv(void) { char c; return recv(pair[0], &c, 1, 0); }
 static long do_recvmsg(void) { char c; struct iovec v = {&c, 1}; struct msghdr m = {0}; m.msg_iov = &v; m.msg_iovlen = 1; return recvmsg(pair[0], &m, 0); }
 static long do_accept(void) { int fd = accept(listener, 0, 0); if (fd >= 0) { close(fd); return 0; } return fd; }
 static long do_write(void) { return write(full_fds[1], "xyzw", 4); }
-static long do_poll(void) { struct pollfd p = {pipe_fds[0], POLLIN, 0}; return poll(&p, 1, 900); }
-static long do_ppoll(void) { struct pollfd p = {pipe_fds[0], POLLIN, 0}; struct timespec t = {0, 900000000}; return ppoll(&p, 1, &t, 0); }
-static long do_ppoll_mask(void) { struct pollfd p = {pipe_fds[0], POLLIN, 0}; struct timespec t = {0, 900000000}; sigset_t none; sigemptyset(&none); return ppoll(&p, 1, &t, &none); }
-static long do_select(void) { fd_set s; FD_ZERO(&s); FD_SET(pipe_fds[0], &s); struct timeval t = {0, 900000}; return select(pipe_fds[0] + 1, &s, 0, 0, &t); }
-static long do_pselect(void) { fd_set s; FD_ZERO(&s); FD_SET(pipe_fds[0], &s); struct timespec t = {0, 900000000}; sigset_t none; sigemptyset(&none); return pselect(pipe_fds[0] + 1, &s, 0, 0, &t, &none); }
-static long do_epoll(void) { struct epoll_event e; return epoll_wait(epoll_fd, &e, 1, 900); }
-static long do_epoll_pwait(void) { struct epoll_event e; sigset_t none; sigemptyset(&none); return epoll_pwait(epoll_fd, &e, 1, 900, &none); }
-static long do_nanosleep(void) { struct timespec t = {0, 900000000}, left; long r = nanosleep(&t, &left); return r ? r : 0; }
-static long do_clock_nanosleep(void) { struct timespec t = {0, 900000000}; int r = clock_nanosleep(CLOCK_MONOTONIC, 0, &t, 0); errno = r; return r ? -1 : 0; }
+static long do_poll(void) { struct pollfd p = {pipe_fds[0], POLLIN, 0}; return poll(&p, 1, LIMIT_S * 1000); }
+static long do_ppoll(void) { struct pollfd p = {pipe_fds[0], POLLIN, 0}; struct timespec t = {LIMIT_S, 0}; return ppoll(&p, 1, &t, 0); }
+static long do_ppoll_mask(void) { struct pollfd p = {pipe_fds[0], POLLIN, 0}; struct timespec t = {LIMIT_S, 0}; sigset_t none; sigemptyset(&none); return ppoll(&p, 1, &t, &none); }
+static long do_select(void) { fd_set s; FD_ZERO(&s); FD_SET(pipe_fds[0], &s); struct timeval t = {LIMIT_S, 0}; return select(pipe_fds[0] + 1, &s, 0, 0, &t); }
+static long do_pselect(void) { fd_set s; FD_ZERO(&s); FD_SET(pipe_fds[0], &s); struct timespec t = {LIMIT_S, 0}; sigset_t none; sigemptyset(&none); return pselect(pipe_fds[0] + 1, &s, 0, 0, &t, &none); }
+static long do_epoll(void) { struct epoll_event e; return epoll_wait(epoll_fd, &e, 1, LIMIT_S * 1000); }
+static long do_epoll_pwait(void) { struct epoll_event e; sigset_t none; sigemptyset(&none); return epoll_pwait(epoll_fd, &e, 1, LIMIT_S * 1000, &none); }
+static long do_nanosleep(void) { struct timespec t = {LIMIT_S, 0}, left; long r = nanosleep(&t, &left); return r ? r : 0; }
+static long do_clock_nanosleep(void) { struct timespec t = {LIMIT_S, 0}; int r = clock_nanosleep(CLOCK_MONOTONIC, 0, &t, 0); errno = r; return r ? -1 : 0; }
 static long do_futex(void) { return syscall(SYS_futex, word, FUTEX_WAIT, 0, 0, 0, 0); }
-static long do_futex_timed(void) { struct timespec t = {0, 900000000}; return syscall(SYS_futex, word, FUTEX_WAIT, 0, &t, 0, 0); }
+static long do_futex_timed(void) { struct timespec t = {LIMIT_S, 0}; return syscall(SYS_futex, word, FUTEX_WAIT, 0, &t, 0, 0); }
 static long do_wait4(void) { return wait4(child, 0, 0, 0) == child ? 0 : -1; }
 static long do_waitid(void) { siginfo_t info; return waitid(P_PID, child, &info, WEXITED); }
 static long do_pause(void) { return pause(); }
 static long do_sigsuspend(void) { sigset_t none; sigemptyset(&none); return sigsuspend(&none); }
-static long do_sigtimedwait(void) { sigset_t set; sigemptyset(&set); sigaddset(&set, SIGUSR2); struct timespec t = {0, 900000000}; return sigtimedwait(&set, 0, &t); }
+static long do_sigtimedwait(void) { sigset_t set; sigemptyset(&set); sigaddset(&set, SIGUSR2); struct timespec t = {LIMIT_S, 0}; return sigtimedwait(&set, 0, &t); }
 static long do_msgrcv(void) { struct { long kind; char text; } m; return msgrcv(queue, &m, 1, 0, 0); }
 static long do_semop(void) { struct sembuf op = {0, -1, 0}; return semop(semaphore, &op, 1); }
 
@@ -122,6 +125,8 @@ int main(void) {
         action.sa_handler = handler;
         action.sa_flags = restart ? SA_RESTART : 0;
         sigaction(SIGALRM, &action, 0);
+        // Without SA_RESTART no call is to need it, and what it gives would be left for the next one.
+        unblocking_signal = restart ? 2 : 20;
         for (unsigned i = 0; i < sizeof calls / sizeof *calls; i++) {
             *word = 0;
             unblock = calls[i].unblock;
