@@ -6,13 +6,14 @@ use serde_json::Value;
 use std::{
     cmp::Reverse,
     fs,
-    io::Read,
+    io::{BufRead, BufReader},
     os::unix::process::CommandExt,
     path::{Path, PathBuf},
-    process::{Child, Command, Stdio},
+    process::{Child, ChildStderr, Command, Stdio},
     sync::{
         Mutex, PoisonError,
         atomic::{AtomicU32, Ordering},
+        mpsc::{self, Sender},
     },
     thread::{self, JoinHandle},
     time::{Duration, Instant},
@@ -76,6 +77,20 @@ fn search_path() -> String {
     format!("/usr/bin:{}", std::env::var("PATH").unwrap_or_default())
 }
 
+/// Returns all that a lab with a storm says, and tells when that `begins`.
+fn listen_to_storm(stderr: ChildStderr, begins: &Sender<()>) -> String {
+    let mut said = String::new();
+    // What was read before an error still counts.
+    for line in BufReader::new(stderr).split(b'\n').map_while(Result::ok) {
+        if line.starts_with(b"the storm has begun") {
+            // Nobody may wait any more.
+            let _ = begins.send(());
+        }
+        said.extend([&String::from_utf8_lossy(&line), "\n"]);
+    }
+    said
+}
+
 impl Lab {
     /// Starts a lab and waits until every node is up.
     pub fn start(nodes: usize) -> Result<Lab, String> {
@@ -97,8 +112,8 @@ impl Lab {
         Lab::start_with(nodes, &["--latency", latency], Stdio::inherit())
     }
 
-    /// Starts a lab whose processes are moved each after `mean` (such as `50ms`) on average; its
-    /// report comes with [`Lab::end`].
+    /// Starts a lab whose processes are moved each after `mean` (such as `50ms`) on average, and
+    /// waits until that has begun; its report comes with [`Lab::end`].
     pub fn start_storm(nodes: usize, mean: &str, seed: u64) -> Result<Lab, String> {
         let options = ["--storm", mean, "--seed", &seed.to_string(), "--json"];
         Lab::start_with(nodes, &options, Stdio::piped())
@@ -114,14 +129,9 @@ impl Lab {
         command.args(std::env::var(OPTIONS_VARIABLE).unwrap_or_default().split_whitespace());
         command.stdin(Stdio::null()).stderr(stderr).process_group(0);
         let mut process = command.spawn().map_err(|error| error.to_string())?;
-        let said = process.stderr.take().map(|mut stderr| {
-            thread::spawn(move || {
-                let mut bytes = Vec::new();
-                // What was read before an error still counts.
-                let _ = stderr.read_to_end(&mut bytes);
-                String::from_utf8_lossy_owned(bytes)
-            })
-        });
+        let (begins, begun) = mpsc::channel();
+        let said = (process.stderr.take())
+            .map(|stderr| thread::spawn(move || listen_to_storm(stderr, &begins)));
         let mut lab = Lab { name, nodes, process, said, place: Mutex::new(PLACE.to_owned()) };
         let deadline = Instant::now() + START_LIMIT;
         while lab.nodes_up() != nodes {
@@ -132,6 +142,9 @@ impl Lab {
                 return Err(format!("the lab is not up after {} s", START_LIMIT.as_secs()));
             }
             thread::sleep(POLL_PAUSE);
+        }
+        if lab.said.is_some() && begun.recv_timeout(START_LIMIT).is_err() {
+            return Err(format!("the storm does not begin: {:?}", lab.end()));
         }
         Ok(lab)
     }

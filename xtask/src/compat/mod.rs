@@ -235,6 +235,7 @@ fn compare(
     let said = matches!(place, Place::Storm(_)).then(|| folder.join("said"));
     let errors = said.as_ref().map(File::create).transpose()?.map_or(Stdio::inherit(), Stdio::from);
     let fabric = Fabric::start_saying(binaries, "compat", place.nodes(), &options, errors)?;
+    said.as_deref().map(storm::await_beginning).transpose()?;
     let mut command = fabric.dunix(&["run", "--cwd", "/", "--", "bash", "-c", WRAPPER]);
     command.env("COMPAT_FILES", volume.mount(&fabric, place.nodes(), &shared)?);
     let found = run_one(&mut command, module, &[], folder)?;

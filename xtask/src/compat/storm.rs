@@ -1,9 +1,17 @@
 //! Whether a suite that passes in a storm has been moved as often as that was asked, and has got on meanwhile.
 
-use anyhow::{Context, Result};
+use crate::interrupt;
+use anyhow::{Context, Result, ensure};
 use serde_json::Value;
-use std::fmt;
+use std::{
+    fmt,
+    path::Path,
+    time::{Duration, Instant},
+};
 
+/// What a lab says when its storm has begun, and how soon after its nodes are up.
+const BEGUN: &str = "the storm has begun";
+const BEGINS_WITHIN: Duration = Duration::from_secs(60);
 /// The least share of moves that is done, of those whose processes were still there to be moved.
 const DONE_MIN: f64 = 0.8;
 /// The least share of the native speed.
@@ -17,11 +25,21 @@ pub(super) struct Weathered {
     speed: f64,
 }
 
+/// Waits until a lab has `said` that its storm has begun: its nodes are up earlier.
+pub(super) fn await_beginning(said: &Path) -> Result<()> {
+    let deadline = Instant::now() + BEGINS_WITHIN;
+    while !std::fs::read_to_string(said)?.contains(BEGUN) {
+        ensure!(Instant::now() < deadline, "the storm has not begun within {BEGINS_WITHIN:?}");
+        interrupt::sleep(Duration::from_millis(20))?;
+    }
+    Ok(())
+}
+
 impl Weathered {
     /// Finds the report in what a lab has said, and passes the rest on.
     pub(super) fn of(said: &str, speed: f64) -> Result<Weathered> {
         let (reports, rest): (Vec<_>, Vec<_>) = said.lines().partition(|it| it.starts_with('{'));
-        rest.iter().for_each(|line| eprintln!("{line}"));
+        rest.iter().filter(|line| !line.starts_with(BEGUN)).for_each(|line| eprintln!("{line}"));
         let report = serde_json::from_str(reports.last().context("the storm has no report")?)?;
         Ok(Weathered { report, speed })
     }

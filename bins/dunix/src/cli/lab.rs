@@ -22,7 +22,8 @@ Programs in the lab may use dunix ps, nodes, top, explain, move, kill and run; c
 the machine, such as drain and logs, need a second terminal.
 
 At its end a storm reports on standard error which moves were asked for, done, and refused for which
-reason. It does not change the exit status.")]
+reason. It does not change the exit status. Without a program it also says when it has begun: what
+is run earlier is not moved at first.")]
 pub struct LabArgs {
     /// Number of nodes
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=i64::from(NODES_MAX)))]

@@ -117,7 +117,13 @@ fn begin_storm(args: &LabArgs, lab: &Lab) -> Result<Option<Storm>, LabError> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         u64::from(now.subsec_micros())
     });
-    Storm::start(lab.nodes(), mean, seed).map(Some).map_err(|error| host("begin the storm", error))
+    let storm =
+        Storm::start(lab.nodes(), mean, seed).map_err(|error| host("begin the storm", error))?;
+    if args.command.is_empty() {
+        // Nodes run programs earlier, and nothing else shows it.
+        say!("the storm has begun, with seed {seed}");
+    }
+    Ok(Some(storm))
 }
 
 fn in_form(report: &storm::Report, json: bool) -> String {
