@@ -24,6 +24,9 @@ use std::{
 const SILENCE: Duration = Duration::from_mins(8);
 const SILENCE_FULL: Duration = Duration::from_mins(30);
 
+/// Most lines about one program's failures that are repeated.
+const REASON_LINES_MAX: usize = 40;
+
 /// From this the tests of properties draw their cases. Only `--full` has new ones each time.
 const SEED_VARIABLE: &str = "PROPTEST_RNG_SEED";
 
@@ -37,6 +40,10 @@ struct Figures {
     skipping: BTreeSet<String>,
     /// The programs that have failed.
     culprits: Vec<String>,
+    /// What they have said of their failures. It is said again at the end: between the lines of other programs it is hard to find.
+    reasons: Vec<String>,
+    /// Whether the lines that come are such.
+    is_reason: bool,
 }
 
 /// Runs the tests; `full` includes the long ones.
@@ -73,6 +80,7 @@ pub(crate) fn run_wrapped(full: bool, wrapper: Option<&Path>) -> Result<()> {
             figures.add(side_by_side(lanes)?);
         }
     }
+    figures.reasons.iter().for_each(|line| println!("{line}"));
     figures.culprits.iter().for_each(|culprit| eprintln!("failed: {culprit}"));
     println!("{} passed, {} failed, {} skipped", figures.passed, figures.failed, figures.skipped);
     if figures.failed > 0 || figures.passed == 0 {
@@ -122,10 +130,23 @@ impl Figures {
         self.failed += other.failed;
         self.skipped += other.skipped;
         self.culprits.extend(other.culprits);
+        self.reasons.extend(other.reasons);
+    }
+
+    /// Keeps a line if it tells of a failure.
+    fn keep(&mut self, line: &str) {
+        if line.starts_with("test ") || line == "failures:" {
+            self.is_reason = line.ends_with(" ... FAILED");
+        }
+        self.is_reason |= line.starts_with("---- ");
+        if self.is_reason && !line.is_empty() && self.reasons.len() < REASON_LINES_MAX {
+            self.reasons.push(line.to_owned());
+        }
     }
 
     /// Adds what a line such as `test result: ok. 3 passed; 0 failed; 1 ignored; ...` says.
     fn count(&mut self, line: &str) {
+        self.keep(line);
         if let Some((name, _)) =
             line.strip_prefix("skipped test ").and_then(|it| it.split_once(": "))
         {
@@ -169,6 +190,18 @@ mod tests {
         figures.count("test result: ok. 3 passed; 0 failed; 1 ignored; 0 measured; 0 filtered out; finished in 0.00s");
         figures.count("test result: FAILED. 2 passed; 1 failed; 0 ignored; 0 measured; 0 filtered out; finished in 0.00s");
         assert_eq!(figures, Figures { passed: 5, failed: 1, skipped: 1, ..Figures::default() });
+    }
+
+    #[test]
+    fn reasons_are_kept() {
+        let mut figures = Figures::default();
+        let said = "test a ... FAILED\n    at once\ntest b ... ok\nchatter\nfailures:\n\n\
+            ---- c stdout ----\nlater\n\nfailures:\n    c";
+        said.lines().for_each(|line| figures.count(line));
+        assert_eq!(
+            figures.reasons,
+            ["test a ... FAILED", "    at once", "---- c stdout ----", "later"]
+        );
     }
 
     #[test]
