@@ -39,8 +39,10 @@ const RECORDS_AT_ONCE: usize = 16;
 const ROOM_BYTES: u64 = 1 << 20;
 /// More than the records of one request take.
 const REQUEST_BYTES: u64 = 256 << 10;
-/// A removal takes less, and gives room: it may use what others are refused.
+/// A removal takes less: it may use what others are refused.
 const REMOVAL_BYTES: u64 = 16 << 10;
+/// So much is left for the removals that give room.
+const FREEING_BYTES: u64 = 64 << 10;
 /// So many numbers are given up at a time where there is no room to say what they are of.
 const NUMBERS_AHEAD: u64 = 1 << 20;
 /// A journal is written anew when it has this length, and four times that of its beginning.
@@ -61,6 +63,15 @@ pub(crate) enum Writing {
     AtOnce,
     /// After the data of their [sync](Journal::sync): the host puts on disk what it has whenever it likes.
     AtSync,
+}
+
+/// What wants room for its records. On a full disk they are refused in this order.
+#[derive(Clone, Copy)]
+pub(crate) enum Change {
+    Other,
+    Removal,
+    /// The removal of a file whose data take room.
+    Freeing,
 }
 
 /// What is wrong with a journal.
@@ -104,6 +115,11 @@ struct State {
 }
 
 impl Journal {
+    /// Whether an earlier life has left one in `directory`.
+    pub(crate) fn is_in(directory: &Path) -> bool {
+        path(directory).exists()
+    }
+
     /// Reads the records in `directory`, if there are any. What is damaged is reported and left out, and a copy of the file kept if there is room.
     ///
     /// # Errors
@@ -190,11 +206,15 @@ impl Journal {
     /// Sees to it that the next request's records have room.
     ///
     /// # Errors
-    /// ENOSPC. What `may_use_last` is refused last: removals, which give room.
-    pub(crate) fn make_room(&self, may_use_last: bool) -> Result<(), Errno> {
+    /// ENOSPC.
+    pub(crate) fn make_room(&self, change: Change) -> Result<(), Errno> {
         let state = &mut *self.lock();
-        let has_room =
-            state.make_room(REQUEST_BYTES) || may_use_last && state.has_room(REMOVAL_BYTES);
+        let least = match change {
+            Change::Other => REQUEST_BYTES,
+            Change::Removal => REMOVAL_BYTES + FREEING_BYTES,
+            Change::Freeing => REMOVAL_BYTES,
+        };
+        let has_room = state.make_room(REQUEST_BYTES) || state.has_room(least);
         if has_room { Ok(()) } else { Err(Errno::ENOSPC) }
     }
 

@@ -100,7 +100,12 @@ impl Lower {
         };
         let device = rustix::fs::fstat(&fd).map_err(errno)?.st_dev;
         let mut entries = Vec::new();
-        for entry in Dir::read_from(&fd).map_err(errno)? {
+        let listing = match Dir::read_from(&fd) {
+            // It may be read, but not searched.
+            Err(rustix::io::Errno::ACCESS) => return Ok(entries),
+            other => other.map_err(errno)?,
+        };
+        for entry in listing {
             let entry = entry.map_err(errno)?;
             let name = entry.file_name().to_bytes().to_vec();
             if name == b"." || name == b".." || self.hides(path, &name) {
@@ -263,6 +268,23 @@ pub(crate) fn shown(stat: &Stat, kind: Kind) -> Attr {
 mod tests {
     use super::*;
     use std::os::unix::fs::PermissionsExt;
+
+    #[test]
+    fn a_directory_that_may_not_be_searched_is_empty() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir_all(dir.path().join("closed/below")).unwrap();
+        for (path, mode) in [("", 0o755), ("closed", 0o644)] {
+            let mode = std::fs::Permissions::from_mode(mode);
+            std::fs::set_permissions(dir.path().join(path), mode).unwrap();
+        }
+        let lower = Lower::open_root(dir.path(), LowerConfig::default()).unwrap();
+        let unprivileged = std::thread::spawn(move || {
+            // Who is not root stays who he is.
+            let _ = rustix::thread::set_thread_uid(rustix::thread::Uid::from_raw(OVERFLOW_UID));
+            lower.list(b"closed")
+        });
+        assert_eq!(unprivileged.join().unwrap(), Ok(Vec::new()));
+    }
 
     /// Who cannot tell root from somebody else shows no bit that makes somebody root.
     #[test]

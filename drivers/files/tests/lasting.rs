@@ -61,6 +61,31 @@ fn what_was_changed_is_there_after_a_restart() {
     });
 }
 
+/// The host gives a file further names after the fabric has counted them, or its former one is back with `/tmp`.
+#[test]
+fn data_outlast_names_that_came_later() {
+    in_private_namespace("data_outlast_names_that_came_later", || {
+        let mut fabric = Fabric::start(1, Shared::LastingView, fill);
+        fabric.restart(|lower| {
+            shell(lower, "mkdir tmp/made; echo host > tmp/made/f");
+        });
+        let write = "mv tmp/made srv; for f in srv/*/f etc/kept; do echo mine >> $f; sync $f; done";
+        shell(&fabric.at(0, ""), write);
+        shell(&fabric.lower, "cp -al srv/deep var/copy");
+        shell(&fabric.at(0, ""), "rm -r var/copy; sync -f .");
+        fabric.restart(|lower| {
+            shell(lower, "ln etc/kept etc/link; mkdir var/later; ln etc/kept var/later/link");
+        });
+        let remove = "echo other > tmp/made/f; rm -r tmp/made etc/link var/later; sync -f .";
+        shell(&fabric.at(0, ""), remove);
+        for _ in 0..2 {
+            let seen = shell(&fabric.at(0, ""), "cat srv/deep/f srv/made/f etc/kept");
+            assert_eq!(seen, "host\nmine\n".repeat(3));
+            fabric.restart(|_| {});
+        }
+    });
+}
+
 /// A file system without room refuses what needs some, lets files be removed, and keeps what there was.
 #[test]
 fn a_full_disk_loses_nothing() {
@@ -104,6 +129,9 @@ fn a_full_disk_can_be_emptied() {
             fabric.restart(|_| {});
         }
         assert_eq!(shell(&fabric.at(0, ""), empty), "again\nagain\n");
+        // Nor do removals that give none.
+        shell(&fabric.at(0, ""), &format!("{fill}; ! rm -rf many 2>/dev/null"));
+        assert_eq!(shell(&fabric.at(0, ""), empty), "again\n".repeat(3));
         fabric.restart(|lower| {
             shell(lower, "umount --lazy ../upper");
         });

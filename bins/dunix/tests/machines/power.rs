@@ -116,6 +116,22 @@ fn what_was_answered_outlasts_a_loss_of_power() {
     one.end();
 }
 
+/// The next life puts a rename on disk that nobody has synced: not before the data.
+#[test]
+fn a_replaced_file_outlasts_a_crash_and_then_a_loss_of_power() {
+    let Some(link) = Link::with_disks(1, 1) else { return };
+    let keys = Keys::new("replaced", 1);
+    let mut one = up(&link, &keys, 1);
+    let script = "cd /srv; echo old > f; sync f; echo new > t; mv t f";
+    one.dunix(&["run", "--", "sh", "-ec", script]);
+    one.kill_daemon();
+    one.wait_until_says(UP);
+    one.mains(&link, 0).cut(Some(one), true);
+    let one = up(&link, &keys, 1);
+    assert_eq!(one.dunix(&["run", "--", "cat", "/srv/f"]), "new\n");
+    one.end();
+}
+
 /// They do not wait for the disk. Records that it lacks end with the daemon, so a crash takes as much as a loss of power.
 #[test]
 #[ignore = "takes long: part of `cargo xtask test --full`"]

@@ -6,6 +6,7 @@ use super::{
 use crate::{
     body::Keep,
     host::{date, errno},
+    journal::Change,
     lower,
 };
 use dunix_ids::{Ino, NodeId};
@@ -153,7 +154,8 @@ impl<'a> Ask<'a> {
             let synced = if data_only { file.sync_data() } else { file.sync_all() };
             synced.map_err(|error| crate::host::io_errno(&error))?;
             // A full disk does without this record.
-            if self.authority.journal.as_ref().is_some_and(|it| it.make_room(false).is_ok()) {
+            if self.authority.journal.as_ref().is_some_and(|it| it.make_room(Change::Other).is_ok())
+            {
                 self.with_state(|state| {
                     state.tree.synced(ino);
                     Ok(())

@@ -3,7 +3,7 @@
 use super::{Authority, State};
 use crate::{
     host::{io_error, now},
-    journal::{Journal, SYNC_EVERY},
+    journal::{Change, Journal, SYNC_EVERY},
     lower::Lower,
     only_reads,
 };
@@ -96,7 +96,13 @@ fn read(volume: VolumeId, upper: &Path) -> io::Result<(Restoring, Answered)> {
 fn rebuild(mut restoring: Restoring, lower: &Lower) -> io::Result<Tree> {
     for need in restoring.needs() {
         match need {
-            Need::List(ino, path) => restoring.listed(ino, lower.list(&path).map_err(io_error)?),
+            Need::List(ino, path) => {
+                let entries = lower.list(&path).map_err(io_error).map_err(|error| {
+                    let what = format!("the machine's {}: {error}", path.escape_ascii());
+                    io::Error::new(error.kind(), what)
+                })?;
+                restoring.listed(ino, entries);
+            }
             Need::Stat(ino, path) => match lower.stat(&path) {
                 Ok(stat) => restoring.statted(ino, Some(stat)),
                 Err(Errno::ENOENT | Errno::ENOTDIR) => {
@@ -157,9 +163,20 @@ impl Authority {
             FileRequest::Open { open, .. } if !open.truncate => Ok(()),
             FileRequest::Fsync { .. } | FileRequest::Syncfs => Ok(()),
             FileRequest::Lseek { .. } | FileRequest::Statfs => Ok(()),
-            FileRequest::Unlink { .. } | FileRequest::Rmdir { .. } => journal.make_room(true),
-            _ => journal.make_room(false),
+            FileRequest::Unlink { parent, name, .. } => (journal.make_room(Change::Removal))
+                .or_else(|full| match self.has_blocks(*parent, &name.0) {
+                    true => journal.make_room(Change::Freeing),
+                    false => Err(full),
+                }),
+            FileRequest::Rmdir { .. } => journal.make_room(Change::Removal),
+            _ => journal.make_room(Change::Other),
         }
+    }
+
+    /// Whether a name leads to a file whose data take room.
+    fn has_blocks(&self, parent: Ino, name: &[u8]) -> bool {
+        let found = self.state().tree.lookup(parent, name).ok();
+        found.and_then(|ino| self.objects.stat(ino)).is_some_and(|stat| stat.st_blocks > 0)
     }
 
     /// Whether there is room again that files had which were removed just now.

@@ -211,6 +211,10 @@ impl Authority {
             }
             Earlier::Over => (State::of(Tree::of_volume(volume)), Duration::ZERO),
         };
+        if lasts && durable.is_none() && Journal::is_in(upper) {
+            // The last life's changes may be in memory only. Next, the files that they replace go, and a new journal has them on disk.
+            crate::objects::sync_all(std::fs::File::open(upper)?).map_err(io_error)?;
+        }
         let has_object = |ino| matches!(state.tree.content(ino), Ok((Content::Object, _)));
         let objects = Objects::open_store(upper, has_object)?;
         let torn = Torn::find(&mut state.answered, &objects);

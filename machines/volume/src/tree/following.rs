@@ -185,7 +185,7 @@ impl Tree {
 }
 
 impl Origin {
-    fn is(&self, dir: &[u8], name: &[u8]) -> bool {
+    pub(super) fn is(&self, dir: &[u8], name: &[u8]) -> bool {
         (&self.dir[..], &self.name[..]) == (dir, name)
     }
 }

@@ -135,6 +135,9 @@ struct Node {
     meta: Option<Box<Meta>>,
     dir: Option<Box<Dir>>,
     opens: u32,
+    /// So many of its links are names of the lower that no listing has [shown](Tree::meet) yet.
+    #[serde(skip)]
+    unmet: u32,
     /// It was made without a name, and may get one.
     awaits_name: bool,
     /// It is not just as the lower has it.
@@ -223,6 +226,7 @@ impl Tree {
             meta: Some(Box::new(meta)),
             dir: Some(Box::new(Dir::empty(parent.0))),
             opens: 0,
+            unmet: 0,
             awaits_name: false,
             is_changed: true,
             is_recorded: false,
@@ -322,6 +326,7 @@ impl Tree {
         {
             let attr = Attr { ino, kind: node.kind, ..stat.attr };
             node.meta = Some(Box::new(Meta { attr, target: stat.target, xattrs: BTreeMap::new() }));
+            node.count_names(1 + self.twins.get(&ino.0).map_or(0, Vec::len));
         }
     }
 
@@ -473,7 +478,7 @@ impl Tree {
         }
         for (ino, names) in named {
             if let Some(meta) = &self.nodes[&ino].meta {
-                assert!(meta.attr.nlink >= names.min(1), "a name, but no links");
+                assert!(meta.attr.nlink >= names, "more names than links");
             }
         }
         assert!(self.dead.len() <= DEAD_MAX, "too many dead");
@@ -483,9 +488,10 @@ impl Tree {
     fn adopt(&mut self, kind: Kind, id: (u64, u64), origin: Origin, former: Option<Ino>) -> u64 {
         if kind != Kind::Directory
             && let Some(&known) = self.lower_ids.get(&id)
-            && self.nodes.get(&known).is_some_and(|node| !node.is_dead() && node.origin.is_some())
+            && self.nodes.get(&known).is_some_and(|node| node.may_have_link(&origin))
         {
             self.twins.entry(known).or_default().push(origin);
+            self.meet(Ino(known));
             return known;
         }
         let former = former.filter(|ino| !self.nodes.contains_key(&ino.0));
@@ -496,6 +502,23 @@ impl Tree {
         }
         self.nodes.insert(ino, Node { lower_number: id.1, ..Node::of_lower(kind, origin) });
         ino
+    }
+
+    /// A listing has shown a further name of a file. The lower may have given it since its links were counted: then it is one more, or the file
+    /// would end while it has a name.
+    fn meet(&mut self, ino: Ino) {
+        let Some(Node { meta: Some(meta), unmet, is_recorded, .. }) = self.nodes.get_mut(&ino.0)
+        else {
+            return;
+        };
+        if let Some(fewer) = unmet.checked_sub(1) {
+            *unmet = fewer;
+            return;
+        }
+        meta.attr.nlink = meta.attr.nlink.saturating_add(1);
+        if *is_recorded {
+            self.changed(ino);
+        }
     }
 
     /// Ends an inode that has neither name nor open. Returns whether it did.
@@ -604,6 +627,7 @@ impl Node {
             meta: None,
             dir,
             opens,
+            unmet: 0,
             awaits_name,
             is_changed,
             is_recorded,
@@ -621,6 +645,23 @@ impl Node {
 
     fn is_dead(&self) -> bool {
         self.meta.as_ref().is_some_and(|meta| meta.attr.nlink == 0)
+    }
+
+    /// Holds the links of a file against the number of names that lead to it.
+    fn count_names(&mut self, names: usize) {
+        if let Some(meta) = self.meta.as_mut().filter(|_| self.dir.is_none()) {
+            let names = u32::try_from(names).unwrap_or(u32::MAX);
+            meta.attr.nlink = meta.attr.nlink.max(names);
+            self.unmet = meta.attr.nlink - names;
+        }
+    }
+
+    /// Whether a name of the lower's same file is one of this. Its own place is not, if that shows a second time: a directory that was moved
+    /// out of a [forgotten](Restoring::forget) one is back there.
+    fn may_have_link(&self, at: &Origin) -> bool {
+        let is_named = self.meta.as_ref().is_none_or(|meta| meta.attr.nlink > self.unmet);
+        let is_again = |origin: &Origin| is_named && origin.is(&at.dir, &at.name);
+        !self.is_dead() && self.origin.as_ref().is_some_and(|origin| !is_again(origin))
     }
 
     fn lower_path(&self) -> Option<LowerPath> {

@@ -173,6 +173,7 @@ impl Tree {
                 meta: Some(Box::new(meta)),
                 dir: is_dir.then(|| Box::new(Dir::empty(parent.0))),
                 opens: 0,
+                unmet: 0,
                 awaits_name: name.is_empty(),
                 is_changed: true,
                 is_recorded: false,

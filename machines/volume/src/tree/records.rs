@@ -111,6 +111,21 @@ impl Tree {
             }
         }
         self.name_directories();
+        self.count_names();
+    }
+
+    /// Tells each file of the lower how many names lead to it, which is not written down.
+    fn count_names(&mut self) {
+        let is_counted = |node: &Node| node.origin.is_some() && node.meta.is_some();
+        let counted = self.nodes.iter().filter(|(_, node)| is_counted(node));
+        let mut counts: BTreeMap<u64, usize> = counted.map(|(ino, _)| (*ino, 0)).collect();
+        let listed = self.nodes.values().filter_map(|node| node.dir.as_ref()?.names.as_ref());
+        for entry in listed.flat_map(BTreeMap::values) {
+            counts.entry(entry.ino).and_modify(|count| *count += 1);
+        }
+        for (ino, count) in counts {
+            self.nodes.entry(ino).and_modify(|node| node.count_names(count));
+        }
     }
 
     /// Tells each directory its name, which is written down for its parent only.
@@ -317,6 +332,7 @@ impl Node {
             meta: attr.map(|attr| Box::new(Meta { attr, target, xattrs })),
             dir: (kind == Kind::Directory).then(|| Box::new(Dir::empty(parent))),
             opens: 0,
+            unmet: 0,
             awaits_name: false,
             is_changed: true,
             is_recorded: true,
@@ -519,6 +535,7 @@ impl Restoring {
             tree.nodes.get_mut(ino).into_iter().for_each(|node| node.lower_number = number);
         }
         tree.name_directories();
+        tree.count_names();
         tree
     }
 
