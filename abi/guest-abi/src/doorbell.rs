@@ -162,12 +162,13 @@ pub const OF_USER: u64 = 1 << 32;
 pub const OP_PROCESSES: u64 = 34;
 /// What `/proc` tells of a process of this node otherwise than the host: `a2` = its PID or 0 (the caller), `a1` = `*mut [u64; PROC_WORDS]`: parent, group,
 /// session, the terminal's device, its foreground group (-1: none), start in ticks, four times in ticks that it and its
-/// children used elsewhere, whether its first thread has ended, its tracer, two [peaks](crate::proc_text::PEAKS) at earlier nodes, and the node's name, padded with zeros.
+/// children used elsewhere, whether its first thread has ended, its tracer, two [peaks](crate::proc_text::PEAKS) at earlier nodes,
+/// four counts of faults and two of switches there, and the node's name, padded with zeros.
 pub const OP_PROC_NAMES: u64 = 35;
 /// Words of [`OP_PROC_NAMES`].
 pub const PROC_WORDS: usize = PROC_NODE_AT + 8;
 /// The first word of the node's name.
-pub const PROC_NODE_AT: usize = 14;
+pub const PROC_NODE_AT: usize = 20;
 /// The most that [`OP_PROCESSES`] gives at a time.
 pub const PROCESSES_MAX: usize = 1024;
 /// Where each node mounts the files about the fabric's processes, a folder for each PID.

@@ -30,6 +30,10 @@ pub struct Names<'a> {
     pub start_ticks: u64,
     /// Ticks that it used elsewhere: user and system, its own and those of children waited for.
     pub used_ticks: [u64; 4],
+    /// Page faults that it had elsewhere: minor ones, those of children waited for, major ones, theirs.
+    pub faults: [u64; 4],
+    /// Switches of context that it had elsewhere: voluntary, and not.
+    pub switches: [u64; 2],
     /// Its [`PEAKS`] at earlier nodes.
     pub peaks_kib: [u64; 2],
     /// The host's number for the guests' user 0, as the text numbers users.
@@ -65,6 +69,11 @@ impl Text<'_> {
                 return self.add(&digits[at..]);
             }
         }
+    }
+
+    /// The number in `digits`, and `more`.
+    fn add_sum(&mut self, digits: &[u8], more: u64) -> Option<()> {
+        self.add_number(read_number(digits)?.saturating_add(more))
     }
 
     /// A number with blanks before it, as `%*u`.
@@ -124,10 +133,8 @@ pub fn stat(text: &[u8], names: &Names<'_>, to: &mut [u8]) -> Option<usize> {
             6 => out.add_number(u64::from(names.session))?,
             7 => out.add_number(u64::from(names.terminal))?,
             8 => out.add_signed(names.foreground)?,
-            14..=17 => {
-                let more = *names.used_ticks.get(count - 14)?;
-                out.add_number(read_number(field)?.saturating_add(more))?;
-            }
+            10..=13 => out.add_sum(field, *names.faults.get(count - 10)?)?,
+            14..=17 => out.add_sum(field, *names.used_ticks.get(count - 14)?)?,
             22 if names.start_ticks > 0 => out.add_number(names.start_ticks)?,
             _ => out.add(field)?,
         }
@@ -166,6 +173,16 @@ pub fn status(text: &[u8], names: &Names<'_>, to: &mut [u8]) -> Option<usize> {
                 out.add(&line[..end])?;
                 out.add(b"\t")?;
                 out.add_set(set)?;
+                out.add(b"\n")?;
+                continue;
+            }
+            name @ (b"voluntary_ctxt_switches:" | b"nonvoluntary_ctxt_switches:") => {
+                out.add(name)?;
+                out.add(b"\t")?;
+                out.add_sum(
+                    line[end..].trim_ascii(),
+                    names.switches[usize::from(name[0] == b'n')],
+                )?;
                 out.add(b"\n")?;
                 continue;
             }
@@ -319,6 +336,8 @@ mod tests {
         foreground: -1,
         start_ticks: 0,
         used_ticks: [1, 2, 3, 4],
+        faults: [100, 200, 300, 400],
+        switches: [10, 20],
         peaks_kib: [500, 300],
         ids_base: 0,
         signals: None,
@@ -331,7 +350,7 @@ mod tests {
         let text = b"12 (a ) (b) S 1 2 3 0 0 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23\n";
         let used = stat(text, &NAMES, &mut out).expect("well-formed");
         let wanted =
-            b"70 (a ) (b) S 60 50 40 34817 -1 9 10 11 12 13 15 17 19 21 18 19 20 21 22 23\n";
+            b"70 (a ) (b) S 60 50 40 34817 -1 9 110 211 312 413 15 17 19 21 18 19 20 21 22 23\n";
         assert_eq!(core::str::from_utf8(&out[..used]), core::str::from_utf8(wanted));
         let started = Names { start_ticks: 5, ..NAMES };
         let used = stat(text, &started, &mut out).expect("well-formed");
@@ -381,6 +400,15 @@ mod tests {
         let text = b"VmPeak:\t     600 kB\nVmHWM:\t      20 kB\n";
         let used = status(text, &NAMES, &mut out).expect("fits");
         assert_eq!(&out[..used], b"VmPeak:\t     600 kB\nVmHWM:\t     300 kB\nNode:\tn2\n");
+    }
+
+    #[test]
+    fn switches_are_those_of_all_nodes() {
+        let mut out = [0; 128];
+        let text = b"voluntary_ctxt_switches:\t1\nnonvoluntary_ctxt_switches:\t2\n";
+        let used = status(text, &NAMES, &mut out).expect("fits");
+        let wanted = b"voluntary_ctxt_switches:\t11\nnonvoluntary_ctxt_switches:\t22\nNode:\tn2\n";
+        assert_eq!(&out[..used], wanted);
     }
 
     #[test]

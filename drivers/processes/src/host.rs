@@ -272,8 +272,12 @@ pub(crate) fn peaks_kib(status: &str, earlier: [u64; 2]) -> [u64; 2] {
 }
 
 fn bytes_in(status: &str, name: &str) -> u64 {
+    number_in(status, name) * 1024
+}
+
+fn number_in(status: &str, name: &str) -> u64 {
     let value = status.lines().find_map(|line| line.strip_prefix(name));
-    value.and_then(|value| value.split_whitespace().next()?.parse().ok()).unwrap_or(0_u64) * 1024
+    value.and_then(|value| value.split_whitespace().next()?.parse().ok()).unwrap_or(0)
 }
 
 /// The descriptors of a process that are sockets, or objects of its kernel such as epoll sets (`/proc/PID/fd`).
@@ -314,17 +318,18 @@ fn usage(stat: &str, status: &str, times: [Duration; 2]) -> Rusage {
     let fields: Vec<&str> =
         stat.rsplit_once(')').map_or("", |(_, rest)| rest).split_whitespace().collect();
     let field = |at: usize| fields.get(at).and_then(|word| word.parse().ok()).unwrap_or(0);
-    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
-    let peak = peak.and_then(|rest| rest.split_whitespace().next()?.parse().ok()).unwrap_or(0);
     let mut used = [0_u64; 18];
     for (at, ticks, time) in [(0, field(11), times[0]), (2, field(12), times[1])] {
         // What somebody may have read already is not taken back.
         let time = time.max(Duration::from_micros(u64::saturating_mul(ticks, 1_000_000 / TICKS)));
         (used[at], used[at + 1]) = (time.as_secs(), time.subsec_micros().into());
     }
-    used[4] = peak;
+    used[4] = number_in(status, "VmHWM:");
     // ru_minflt and ru_majflt come after three that Linux does not keep.
     (used[8], used[9]) = (field(7), field(9));
+    // Of the first thread only.
+    used[16] = number_in(status, "voluntary_ctxt_switches:");
+    used[17] = number_in(status, "nonvoluntary_ctxt_switches:");
     Rusage(used)
 }
 

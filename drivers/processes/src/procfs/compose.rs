@@ -69,6 +69,9 @@ impl About {
                 ticks(children[0], children[1]),
                 ticks(children[2], children[3]),
             ],
+            // By their places in `struct rusage`.
+            faults: [used[8], children[8], used[9], children[9]],
+            switches: [used[16], used[17]],
             peaks_kib: self.peaks_kib,
             ids_base: 0,
             signals: None,

@@ -261,6 +261,8 @@ impl Node {
         words[10] = names.has_ended.into();
         words[11] = names.tracer.into();
         words[12..14].copy_from_slice(&names.peaks_kib);
+        words[14..18].copy_from_slice(&names.faults);
+        words[18..20].copy_from_slice(&names.switches);
         for (word, bytes) in words[PROC_NODE_AT..].iter_mut().zip(names.node.chunks(8)) {
             let mut padded = [0; 8];
             padded[..bytes.len()].copy_from_slice(bytes);

@@ -117,6 +117,24 @@ def peaks():
     if os.fork() == 0: show(os.getppid()), show(), os._exit(0)
     os.wait(), os.execv(sys.executable, [sys.executable, *sys.argv, 'again'])
 
+def counts():
+    """proc_pid_stat(5), proc_pid_status(5): counts of faults and of switches never fall, whoever reads them."""
+    def show(pid='self'):
+        own, childrens = open(f'/proc/{pid}/stat').read().split()[9:11]
+        switches = next(line.split()[1] for line in open(f'/proc/{pid}/status') if line.startswith('voluntary'))
+        print(int(own) >= PAGES, int(childrens) >= PAGES, int(switches) >= SLEEPS, flush=True)
+    def touch():
+        with mmap.mmap(-1, PAGES * PAGE, mmap.MAP_PRIVATE) as memory:
+            memory.madvise(mmap.MADV_NOHUGEPAGE)
+            memory[::PAGE] = bytes(PAGES)
+    PAGES, SLEEPS = 16384, 1000
+    if os.fork() == 0: touch(), os._exit(0)
+    os.wait(), touch()
+    while resource.getrusage(resource.RUSAGE_SELF).ru_nvcsw < SLEEPS: time.sleep(0.0001)
+    move(), move(), show()
+    if os.fork() == 0: show(os.getppid()), show(), os._exit(0)
+    os.wait()
+
 def program():
     """proc(5): /proc/self/exe leads to a program that is renamed before moves, and replaced after them."""
     shutil.copy('/usr/bin/python3', 'first')

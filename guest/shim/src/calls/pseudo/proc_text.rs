@@ -63,7 +63,7 @@ fn open_in(
     let id = tid.unwrap_or(pid);
     if id != pid {
         // What the process has used at earlier nodes counts as its first thread's.
-        words[6..8].fill(0);
+        [6, 7, 14, 16, 18, 19].into_iter().for_each(|at| words[at] = 0);
     }
     // Its own may have moved just now, and not have told yet.
     let lacks_first_thread =
@@ -79,6 +79,8 @@ fn open_in(
         foreground: host::int_arg(words[4]),
         start_ticks: words[5],
         used_ticks: [words[6], words[7], words[8], words[9]],
+        faults: [words[14], words[15], words[16], words[17]],
+        switches: [words[18], words[19]],
         peaks_kib: [words[12], words[13]],
         ids_base: 0,
         has_ended: lacks_first_thread && tid.is_none(),
