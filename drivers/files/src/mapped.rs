@@ -10,6 +10,8 @@
 //! [`FILLS_WAIT`] only, and pages that are filled in between are recalled again. Once a recall has ended with none, the file is
 //! sealed: the write waits for no page any more, and whoever fills one waits for the write, however long it takes.
 //!
+//! A change of a file that nobody maps closes nothing. Who maps it meanwhile fills no page until that change [is made](UnderWay).
+//!
 //! A node counts as one that maps a file until it has closed that, so two may fill pages, each waiting for the recall of the other's. Then the one that
 //! has mapped it later goes on: what the other had changed was fetched at that time. If the other writes on, after a move that has failed or that of
 //! a mapping which only reads, it gets what may be a moment old.
@@ -30,7 +32,7 @@ use crate::{
     Files, RECALL_DEADLINE,
     authority::{Effort, Served},
     held::may_be_half_done,
-    lock,
+    lock, only_reads,
     serving::asked_for_path,
 };
 use dunix_ids::{Ino, NodeId};
@@ -63,6 +65,8 @@ struct Inner {
     opened: Notify,
     /// Who waits for recalls to fill pages of which file, once for each request.
     fetching: Mutex<Vec<(Ino, NodeId)>>,
+    /// Which files are being changed, once for each request.
+    changing: Mutex<Vec<Ino>>,
 }
 
 #[derive(Default)]
@@ -86,11 +90,36 @@ pub(crate) struct Closed {
     seals: Vec<OwnedRwLockReadGuard<()>>,
 }
 
+/// A change of a file's data, until it is dropped.
+pub(crate) struct UnderWay<'a> {
+    fills: &'a Fills,
+    ino: Ino,
+}
+
 impl Files {
+    /// Notes a change that a request is about to make, unless it has `closed` the file. Mappers are to be looked for after this.
+    pub(crate) fn begin_change(
+        &self,
+        request: &FileRequest,
+        closed: &Closed,
+    ) -> Option<UnderWay<'_>> {
+        let is_open_change = closed.files.is_empty() && !only_reads(request);
+        let ino = data_of(request).last().filter(|_| is_open_change)?;
+        self.0.fills.changing().push(ino);
+        Some(UnderWay { fills: &self.0.fills, ino })
+    }
+
+    /// Whether a node that maps a file would get pages from before a change that is under way.
+    fn fills_too_early(&self, reader: NodeId, ino: Ino) -> bool {
+        let is_changed = self.0.fills.changing().contains(&ino);
+        let mappers = self.0.authority.iter().flat_map(|it| it.store.mappings(ino, None));
+        is_changed && mappers.map(|(node, _)| node).any(|node| node == reader)
+    }
+
     /// Whether a request can be answered as things are.
     pub(crate) fn is_settled(&self, from: NodeId, request: &FileRequest) -> bool {
-        let filled = filled_by(request).is_some_and(|ino| self.0.fills.lock().contains_key(&ino));
-        !filled
+        let waits = |ino| self.0.fills.lock().contains_key(&ino) || self.fills_too_early(from, ino);
+        !filled_by(request).is_some_and(waits)
             && self.unwritten(from, request).is_empty()
             && self.may_run(request).is_none()
             && !self.0.watches.concerns(from, request)
@@ -98,10 +127,12 @@ impl Files {
     }
 
     /// The pages that are to be recalled before a request is answered.
-    fn unwritten(&self, from: NodeId, request: &FileRequest) -> Vec<(NodeId, Recall)> {
+    pub(crate) fn unwritten(&self, from: NodeId, request: &FileRequest) -> Vec<(NodeId, Recall)> {
         let Some(authority) = &self.0.authority else { return Vec::new() };
-        let but = (filled_by(request).is_some() || cuts(request)).then_some(from);
-        data_of(request).flat_map(|ino| authority.store.mappings(ino, but)).collect()
+        let syncs = matches!(request, FileRequest::Fsync { .. });
+        let but = (filled_by(request).is_some() || cuts(request) || syncs).then_some(from);
+        let files = data_of(request).chain(flushed_by(request));
+        files.flat_map(|ino| authority.store.mappings(ino, but)).collect()
     }
 
     /// Has written back what other nodes' mappings have changed.
@@ -128,6 +159,9 @@ impl Files {
     /// Sees to it that a request can be answered, until what it returns is dropped.
     pub(crate) async fn settle(&self, from: NodeId, request: &FileRequest) -> Closed {
         if let Some(ino) = filled_by(request) {
+            while self.fills_too_early(from, ino) {
+                tokio::time::sleep(FILLS_TIME).await;
+            }
             self.0.fills.wait(ino).await;
             self.fetch_for(from, ino).await;
             return Closed::default();
@@ -208,6 +242,17 @@ pub(crate) fn data_of(request: &FileRequest) -> impl Iterator<Item = Ino> + use<
     files.into_iter().flatten()
 }
 
+/// The file of which a request needs what mappings have changed, though it touches no data: to sync that, or lest its writing set the date again.
+fn flushed_by(request: &FileRequest) -> Option<Ino> {
+    match *request {
+        FileRequest::Fsync { ino, .. }
+        | FileRequest::Setattr { ino, set: SetAttr { size: None, mtime: Some(_), .. }, .. } => {
+            Some(ino)
+        }
+        _ => None,
+    }
+}
+
 /// Whether a request writes back what a mapping has changed.
 pub(crate) fn is_written_back(request: &FileRequest) -> bool {
     matches!(request, FileRequest::Write { from_cache: true, .. })
@@ -237,6 +282,10 @@ impl Fills {
 
     fn fetching(&self) -> MutexGuard<'_, Vec<(Ino, NodeId)>> {
         lock(&self.0.fetching)
+    }
+
+    fn changing(&self) -> MutexGuard<'_, Vec<Ino>> {
+        lock(&self.0.changing)
     }
 
     fn close(&self, files: BTreeSet<Ino>) -> Closed {
@@ -290,6 +339,12 @@ impl Closed {
             self.seals.push(seal.read_owned().await);
         }
         passed(&self.fills.lock(), &self.files) == self.passed
+    }
+}
+
+impl Drop for UnderWay<'_> {
+    fn drop(&mut self) {
+        self.fills.changing().extract_if(.., |ino| *ino == self.ino).next();
     }
 }
 

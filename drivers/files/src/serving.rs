@@ -114,6 +114,11 @@ impl Files {
         done: impl FnOnce(FileAnswer, Vec<u8>) + Send + 'static,
     ) {
         let Some(authority) = &self.0.authority else { return };
+        let change = self.begin_change(&question.request, &closed);
+        // Somebody may have mapped the file while this waited for a thread.
+        if change.is_some() && !self.unwritten(question.from, &question.request).is_empty() {
+            return self.ask_settled(question, done);
+        }
         let Question { from, once, request, payload } = question;
         let watched = match request {
             FileRequest::Watch { ino } => self.watch(authority.store.as_ref(), from, ino),
@@ -133,6 +138,7 @@ impl Files {
             Some(once) => authority.answer_once(from, once, &request, &payload),
             None => authority.answer(from, &request, &payload, Effort::Any),
         });
+        drop(change);
         match outcome {
             Ok(mut outcome) => {
                 let news = self.note_done(draft, from, &request, &outcome.answer);

@@ -5,9 +5,9 @@ mod scenarios;
 use dunix_conformance::{Scenario, main as run};
 use scenarios::{
     ahead, brief, bulk, changes, checkpoints, commands, companions, confined, connections,
-    datagrams, descriptors, devices, drains, extremes, faults, limits, memory, moved, moved_locks,
-    named, native, posix, privileges, processes, quotas, renames, scripts, servers, stewards,
-    strict, terminals, tracing, volumes, waits, walks,
+    datagrams, descriptors, devices, drains, extremes, faults, limits, mappings, memory, moved,
+    moved_locks, named, native, posix, privileges, processes, quotas, renames, scripts, servers,
+    stewards, strict, terminals, tracing, volumes, waits, walks,
 };
 use std::process::ExitCode;
 
@@ -36,6 +36,7 @@ fn main() -> ExitCode {
         renames::SCENARIOS,
         changes::SCENARIOS,
         moved::SCENARIOS,
+        mappings::SCENARIOS,
         moved_locks::SCENARIOS,
         memory::SCENARIOS,
         ahead::SCENARIOS,

@@ -89,6 +89,7 @@ impl Errand {
         payload: &[u8],
     ) {
         let me = files.0.me;
+        let change = files.begin_change(&request, &Closed::default());
         if !files.is_settled(me, &request) {
             let payload = Bytes::copy_from_slice(payload);
             let done = ending(visit, self.in_time(&request));
@@ -99,6 +100,7 @@ impl Errand {
             .authority
             .as_ref()
             .map(|authority| authority.answer(me, &request, payload, Effort::Prompt));
+        drop(change);
         match quick {
             Some(Ok(outcome)) => {
                 let done = ending(visit, move |answer, data| self.finish(answer, &data));

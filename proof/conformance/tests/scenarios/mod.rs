@@ -18,6 +18,7 @@ pub(crate) mod drains;
 pub(crate) mod extremes;
 pub(crate) mod faults;
 pub(crate) mod limits;
+pub(crate) mod mappings;
 pub(crate) mod memory;
 pub(crate) mod moved;
 pub(crate) mod moved_locks;

@@ -1,8 +1,7 @@
 //! Programs that move themselves from node to node between their steps, and say what they say on the host, where they stay.
 
 use super::scripts::{same_everywhere, same_with};
-use super::volumes::Mounted;
-use dunix_conformance::{Lab, Scenario, Scratch, Verdict, amount};
+use dunix_conformance::{Lab, Scenario, Verdict, amount};
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::long("children_have_the_memory_of_their_fork", |lab| brood(lab, "")),
@@ -181,8 +180,6 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::long("streams_end_for_who_polls", |lab| ends(lab, "levels")),
     Scenario::long("streams_end_for_who_waits_for_edges", |lab| ends(lab, "edges")),
     Scenario::new("no_edge_is_lost", |lab| same_here(lab, include_str!("sockets.py"), "edged")),
-    Scenario::new("calls_find_the_pages_of_a_memfd", |lab| unmapped(lab, "memfd")),
-    Scenario::new("calls_find_the_pages_of_named_memory", |lab| unmapped(lab, "named")),
     Scenario::new("locks_of_memory_files_hold", |lab| overlooked(lab, "held")),
     Scenario::new("who_is_stopped_moves_so", who_is_stopped_moves_so),
     Scenario::new("signals_end_waits_that_move", |lab| {
@@ -380,6 +377,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("directories_removed_elsewhere_have_no_path", |lab| odd(lab, "uprooted")),
     Scenario::new("removed_working_directories_move", |lab| odd(lab, "stranded")),
     Scenario::new("peaks_of_memory_move", |lab| odd(lab, "peaks")),
+    Scenario::new("counts_of_faults_move", |lab| odd(lab, "counts")),
     Scenario::new("renamed_programs_move_along", |lab| odd(lab, "program")),
     Scenario::new("removed_programs_move_along", |lab| odd(lab, "removed_program")),
     Scenario::new("programs_in_memory_move_along", |lab| odd(lab, "memory_program")),
@@ -474,38 +472,11 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     }),
     Scenario::new("copies_take_what_was_appended", |lab| contested(lab, "grown")),
     Scenario::new("mappings_show_what_was_appended", |lab| contested(lab, "outgrown")),
-    Scenario::new("stores_behind_a_former_end_last", |lab| {
-        resized(lab, "lengthened", include_str!("lengthened.py"))
-    }),
-    Scenario::new("stores_during_an_append_last", |lab| {
-        resized(lab, "trailed", include_str!("trailed.py"))
-    }),
-    Scenario::new("followers_miss_no_append", |lab| {
-        resized(lab, "chased", include_str!("chased.py"))
-    }),
-    Scenario::new("offsets_follow_appends", |lab| {
-        resized(lab, "appended", include_str!("appended.py"))
-    }),
-    Scenario::new("stores_undo_no_cut", |lab| {
-        resized(lab, "shortened", include_str!("shortened.py"))
-    }),
-    Scenario::new("stores_behind_crossed_appends_last", |lab| {
-        resized(lab, "crossed", concat!(include_str!("couple.py"), include_str!("crossed.py")))
-    }),
-    Scenario::new("seeks_miss_no_cut", |lab| {
-        resized(lab, "rotated", concat!(include_str!("couple.py"), include_str!("rotated.py")))
-    }),
-    Scenario::new("reports_to_watchers_undo_no_growth", |lab| {
-        resized(lab, "reported", include_str!("reported.py"))
-    }),
     Scenario::new("watchers_that_are_outrun_miss_no_name", |lab| {
         same_here(lab, include_str!("outrun.py"), "")
     }),
     Scenario::new("reports_to_watchers_spare_what_has_got_the_name", |lab| {
         same_here(lab, include_str!("remade.py"), "")
-    }),
-    Scenario::new("kept_mappings_follow_a_model", |lab| {
-        resized(lab, "modelled", include_str!("modelled.py"))
     }),
     Scenario::new("sockets_left_behind_answer_alike", |lab| odd(lab, "sockets")),
     Scenario::new("connections_leave_detours", |lab| {
@@ -584,7 +555,7 @@ fn idioms(lab: &Lab, case: &str) -> Verdict {
     same_here(lab, include_str!("idioms.py"), case)
 }
 
-fn script(program: &str, case: &str) -> Result<String, String> {
+pub(super) fn script(program: &str, case: &str) -> Result<String, String> {
     let rounds = format!("def amount(few, many): return {}", amount("few", "many"));
     let files =
         format!("cat > nodes.py <<'END'\n{MODULE}{rounds}\nEND\ncat > p.py <<'END'\n{program}END");
@@ -676,11 +647,6 @@ fn often(lab: &Lab, case: &str) -> Verdict {
     same_here(lab, include_str!("overlooked.py"), case)
 }
 
-/// read(2), write(2): at the node of a file of memory, whose pages another node has mapped.
-fn unmapped(lab: &Lab, kind: &str) -> Verdict {
-    same_here(lab, include_str!("unmapped.py"), kind)
-}
-
 /// signal(7), wait(2): it does nothing, and nobody hears anything, until it is continued.
 fn who_is_stopped_moves_so(lab: &Lab) -> Verdict {
     // Its child writes all the time: placed freely, it is moved by the fabric, too, and may be where it is to go already.
@@ -746,17 +712,6 @@ fn odd(lab: &Lab, case: &str) -> Verdict {
 
 fn contested(lab: &Lab, case: &str) -> Verdict {
     same_here(lab, include_str!("contested.py"), case)
-}
-
-/// mmap(2): whoever has changed the size of the file; on the tree and on a directory.
-fn resized(lab: &Lab, name: &'static str, program: &str) -> Verdict {
-    let shared = Scratch::new()?;
-    let path = shared.path().display().to_string();
-    let volume = Mounted::new(lab, name, &["--node", "n1", "--path", &path])?;
-    let folders = format!(". {}", volume.path);
-    let found = lab.script("--local", &script(program, &folders)?)?;
-    volume.remove()?;
-    if found.stdout == "ended with 0\n" { Ok(()) } else { Err(found.to_string()) }
 }
 
 /// Not compared with the host: Linux promises no order.

@@ -44,6 +44,8 @@ const PRIVATE: i32 = 0;
 /// How long a process tries to go while something passing is in the way, such as another move.
 pub(crate) const GOES_WITHIN: Duration = Duration::from_secs(10);
 pub(super) const GOES_AGAIN_AFTER: Duration = Duration::from_millis(5);
+/// How often who cannot go to the mappers of a file asks whether they are still there.
+const MAPPERS_ASKED_AFTER: Duration = Duration::from_millis(50);
 /// How long a process stays for one thread's object before it goes to another's. Both may wait for hours, and each turn is a move.
 const THREADS_TURN: Duration = Duration::from_millis(100);
 /// How long after an arrival the thread has made its call for which the process has come.
@@ -507,6 +509,19 @@ impl Node {
             let Some(keeper) = self.other_keeper(pid, wanted, cancelled).await? else {
                 return Ok(());
             };
+            if self.would_stay_behind(wanted).await {
+                if Instant::now() >= deadline {
+                    self.note(
+                        pid,
+                        format!("cannot take a removed file to {keeper}, which has it mapped"),
+                    );
+                    return Err(wanted.refusal());
+                }
+                tokio::select! {
+                    () = tokio::time::sleep(MAPPERS_ASKED_AFTER) => continue,
+                    () = cancelled.notified() => return Err(Errno::INTR),
+                }
+            }
             if self.go_to(pid, keeper, deadline, cancelled).await? {
                 continue;
             }
@@ -517,6 +532,16 @@ impl Node {
                 return if is_here { Ok(()) } else { Err(wanted.refusal()) };
             }
         }
+    }
+
+    /// Whether a file is wanted that has no name. Its descriptor does not move, so the process would come back for it, and so on for ever.
+    async fn would_stay_behind(&self, wanted: &Arc<Wanted>) -> bool {
+        if !matches!(**wanted, Wanted::File(..)) {
+            return false;
+        }
+        let wanted = wanted.clone();
+        let is_nameless = move || matches!(&*wanted, Wanted::File(file, _) if fstat(file).is_ok_and(|it| it.st_nlink == 0));
+        self.runtime.spawn_blocking(is_nameless).await.unwrap_or(false)
     }
 
     /// Brings a process that is to make a message queue to where the others are, if it can go.
