@@ -1,6 +1,7 @@
 //! What can be used at one node only: the process goes there, unless an answer or pages can come to it.
 //!
 //! - [`visit`] - a process goes to what it wants
+//! - [`listed`] - what of that this kernel has
 //! - [`numbering`] - objects of System V IPC are made one at a time
 //! - [`devices`] - `/dev/node`
 //! - [`thread_info`] - questions about a thread, for which nobody has to go
@@ -10,6 +11,7 @@
 //! - [`mprotect`] - shared mappings that become writable
 
 pub(super) mod devices;
+pub(super) mod listed;
 pub(super) mod mmap;
 pub(super) mod mprotect;
 pub(super) mod numbering;

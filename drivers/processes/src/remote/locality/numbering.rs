@@ -1,6 +1,6 @@
 //! Numbers of objects of System V IPC, and turns at making them: a kernel is told one next number of each kind, which goes to whoever makes one first.
 
-use super::visit::{column_of, list_of};
+use super::listed::{column_of, list_of};
 use dunix_ids::NodeId;
 use dunix_linux::segments;
 use dunix_wire::processes::IpcKind;

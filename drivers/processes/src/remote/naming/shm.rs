@@ -16,7 +16,7 @@ use crate::node::{Node, lock};
 use crate::remote::holder::calls::outcome_of;
 use crate::remote::home::execute::failed;
 use crate::remote::home::objects::{Object, Purpose};
-use crate::remote::locality::visit::{GOES_WITHIN, without_object};
+use crate::remote::locality::{listed::without_object, visit::GOES_WITHIN};
 use crate::shared::Replica;
 use dunix_guest_abi::doorbell::REMOTE_NOT;
 use dunix_ids::{NodeId, Pid};

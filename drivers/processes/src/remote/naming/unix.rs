@@ -22,7 +22,7 @@ use crate::remote::home::execute::{anew, failed};
 use crate::remote::home::objects::{Object, Purpose};
 use crate::remote::home::waiting::until_cancelled;
 use crate::remote::home::watch::ready_now;
-use crate::remote::locality::visit::without_object;
+use crate::remote::locality::listed::without_object;
 use dunix_guest_abi::doorbell::{CONNECT_AT_ONCE, CONNECT_WITH_CREDENTIALS, RemoteCall};
 use dunix_ids::{Ino, NodeId, Pid};
 use dunix_linux::socket_options::{is_of_another_network, set_all, settings_of};
