@@ -30,6 +30,16 @@ struct Entry {
     id: u32,
 }
 
+/// Changes the users and groups that the value of an attribute names.
+pub fn rename_ids(value: &mut [u8], rename: impl Fn(u32) -> u32) {
+    let entries = value.get_mut(VERSION.len()..).unwrap_or_default();
+    for [tag, _, _, _, id @ ..] in entries.as_chunks_mut::<ENTRY_BYTES>().0 {
+        if [Tag::User as u8, Tag::Group as u8].contains(tag) {
+            *id = rename(u32::from_le_bytes(*id)).to_le_bytes();
+        }
+    }
+}
+
 /// A sound list.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Acl(Vec<Entry>);

@@ -189,11 +189,18 @@ impl Places {
     /// The host has such a file. An inherited number stands for it from now on, or for none if it was another's.
     pub fn prove(&mut self, id: HostId, kind: Kind, birth: u64) {
         let Some(ino) = self.ino_of(id) else { return };
-        let Some(place) = self.files.get(&ino) else { return };
-        let is_it = place.kind == kind && (place.birth == birth || place.birth.min(birth) == 0);
-        if self.alleged.remove(&ino).is_some() && !is_it {
+        if self.alleged.remove(&ino).is_some() && !self.stands_for(ino, (id, kind, birth)) {
             self.gone(ino);
         }
+    }
+
+    /// Whether a number is that of such a file, as far as [births](Sighting::birth) are known.
+    #[must_use]
+    pub fn stands_for(&self, ino: Ino, (id, kind, birth): (HostId, Kind, u64)) -> bool {
+        self.files.get(&ino).is_some_and(|place| {
+            (place.id, place.kind) == (id, kind)
+                && (place.birth == birth || place.birth.min(birth) == 0)
+        })
     }
 
     /// Notes a file's [birth](Sighting::birth).

@@ -35,15 +35,19 @@ pub fn map_ids_recursively(tree: BorrowedFd<'_>, users: BorrowedFd<'_>) -> io::R
     set_recursively(tree, libc::MOUNT_ATTR_IDMAP, Some(users))
 }
 
-/// Makes an empty file system in memory, attached nowhere, whose files take no more than so many bytes together. `mode` is its
-/// root's, in octal.
+/// Makes an empty file system in memory, attached nowhere, whose files take no more than so many bytes together, and their inodes and
+/// extended attributes as many again, or 16 MiB. `mode` is its root's, in octal.
 ///
 /// # Errors
 /// What fsmount(2) reports.
 pub fn make_memory(bytes_max: u64, mode: &str) -> io::Result<OwnedFd> {
+    /// What the kernel takes an inode to cost; extended attributes count as inodes by that.
+    const INODE_BYTES: u64 = 1024;
+    const INODES_MIN: u64 = 1 << 14;
     let context = fsopen("tmpfs", FsOpenFlags::FSOPEN_CLOEXEC)?;
     let size = bytes_max.to_string();
-    for (key, value) in [("source", "dunix"), ("mode", mode), ("size", &size)] {
+    let inodes = (bytes_max / INODE_BYTES).max(INODES_MIN).to_string();
+    for (key, value) in [("source", "dunix"), ("mode", mode), ("size", &size), ("nr_inodes", &inodes)] {
         fsconfig_set_string(&context, key, value)?;
     }
     fsconfig_create(&context)?;

@@ -6,7 +6,7 @@ use dunix_conformance::{Scenario, main as run};
 use scenarios::{
     ahead, brief, bulk, changes, checkpoints, commands, companions, confined, connections,
     datagrams, descriptors, devices, drains, extremes, faults, limits, mappings, memory, moved,
-    moved_locks, named, native, posix, privileges, processes, quotas, renames, scripts, servers,
+    moved_locks, outsiders, named, native, posix, privileges, processes, quotas, renames, scripts, servers,
     stewards, strict, terminals, tracing, volumes, waits, walks,
 };
 use std::process::ExitCode;
@@ -45,6 +45,7 @@ fn main() -> ExitCode {
         drains::SCENARIOS,
         volumes::SCENARIOS,
         servers::SCENARIOS,
+        outsiders::SCENARIOS,
         stewards::SCENARIOS,
         extremes::SCENARIOS,
         quotas::SCENARIOS,

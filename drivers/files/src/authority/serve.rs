@@ -57,7 +57,7 @@ impl Backing {
             Backing::Directory(root) if is_socket(&root)? => {
                 Directory::serve(volume, Remote::new(root))?
             }
-            Backing::Directory(root) => Directory::serve(volume, Host::new(root))?,
+            Backing::Directory(root) => Directory::serve(volume, Host::mapped(root))?,
             Backing::Memory(root) => Directory::serve_transient(volume, Host::new(root))?,
             Backing::View(view) => {
                 return Ok(crate::shared(view.open(volume)?, me, &Handle::current()));

@@ -22,6 +22,7 @@ pub(crate) mod mappings;
 pub(crate) mod memory;
 pub(crate) mod moved;
 pub(crate) mod moved_locks;
+pub(crate) mod outsiders;
 pub(crate) mod named;
 pub(crate) mod native;
 pub(crate) mod posix;

@@ -17,6 +17,7 @@ use std::{
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("a_server_is_a_volume", a_server_is_a_volume),
+    Scenario::new("former_paths_lead_nowhere_at_a_server", former_paths_lead_nowhere_at_a_server),
     Scenario::new("a_user_mounts_a_server_for_himself", a_user_mounts_a_server_for_himself),
     Scenario::new("a_silent_file_system_holds_up_no_node", a_silent_file_system_holds_up_no_node),
     Scenario::new("servers_may_lie_and_go", servers_may_lie_and_go),
@@ -99,6 +100,40 @@ fn a_server_is_a_volume(lab: &Lab) -> Verdict {
     expect(&everywhere(lab, &format!("cat {at}/r/f"))?, "changed\n")?;
     use_as_the_tree(lab, &notes, |name| ON_SERVERS.contains(&name))?;
     notes.remove()
+}
+
+/// diod knows files by the paths that they were found by, follows links in them, and is root.
+fn former_paths_lead_nowhere_at_a_server(lab: &Lab) -> Verdict {
+    const PROGRAM: &str = "import os, sys
+os.chdir(sys.argv[1])
+def refused(act, *arguments):
+    try: act(*arguments)
+    except OSError: return True
+for leave in lambda: (os.unlink('d/secret'), os.rmdir('d')), lambda: os.rename('d', 'e'):
+    os.mkdir('d'), open('d/secret', 'w').close()
+    file = os.open('d/secret', os.O_RDWR)
+    leave(), os.symlink(sys.argv[2], 'd')
+    acts = (os.fchmod, 0o666), (os.fchown, 7, 7), (os.ftruncate, 1), (os.setxattr, 'user.a', b'b')
+    print([refused(act, file, *more) for act, *more in acts], flush=True)
+    os.unlink('d')
+log = os.open('log', os.O_WRONLY | os.O_CREAT | os.O_APPEND)
+os.write(log, b'old'), os.rename('log', 'log.1'), open('log', 'w').write('new')
+os.ftruncate(log, 1), os.write(log, b'k'), print(open('log').read(), open('log.1').read())
+open('program', 'r+').write('other')";
+    let server = Server::start()?;
+    let prepare = "mkdir outside; echo secret > outside/secret; chmod 600 outside/secret
+        echo program > files/program; chmod 4755 files/program";
+    server.shared.script(prepare)?;
+    let source = server.source();
+    let volume = Mounted::new(lab, "paths", &source.each_ref().map(String::as_str))?;
+    let outside = server.shared.path().join("outside").display().to_string();
+    let program = ["/usr/bin/python3", "-c", PROGRAM, &volume.path, &outside];
+    let found = dunix(lab, &[&["run", "--node", "n2", "--"], &program[..]].concat())?;
+    let look = "stat -c '%a %u %s' outside/secret files/e/secret files/program";
+    expect(&server.shared.script(look)?.stdout, "600 0 7\n666 7 1\n755 0 8\n")?;
+    let wanted = "[True, True, True, True]\n[None, None, None, None]\nnew ok\n";
+    expect(&found.stdout, wanted).map_err(|differs| format!("{differs}: {}", found.stderr))?;
+    volume.remove()
 }
 
 /// user_namespaces(7): a user's server on one node, and his program on another; nobody else sees the mount.

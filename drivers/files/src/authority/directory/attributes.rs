@@ -10,7 +10,7 @@ use dunix_wire::files::{
 impl<S: Store> Ask<'_, S> {
     pub(super) fn getattr(self, ino: Ino) -> Verdict {
         let _names = self.directory.using_names();
-        let file = self.directory.locate(ino)?;
+        let file = self.directory.locate_remains(ino)?;
         let (attr, lease) = self.lend(ino, &file)?;
         Ok(Outcome::of(FileReply::Attr(attr, lease)))
     }
@@ -23,8 +23,7 @@ impl<S: Store> Ask<'_, S> {
         let (store, file) = (&self.directory.store, self.directory.locate(ino)?);
         owners::check_set(by, set, || store.attr(&file))?;
         if let Some(size) = set.size {
-            let data = self.directory.data(ino, true)?;
-            self.directory.writable()?.resize(&data, size)?;
+            self.directory.resize(ino, size)?;
         }
         self.directory.writable()?.set(&file, set)?;
         let changed = {

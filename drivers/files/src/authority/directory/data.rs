@@ -88,6 +88,16 @@ impl<S: Store> Directory<S> {
         self.store.open(&found, writes).map(Arc::new)
     }
 
+    /// Cuts a file, or adds zeros. To be called by who [uses names](Directory::using_names).
+    pub(super) fn resize(&self, ino: Ino, size: u64) -> Result<(), Errno> {
+        let data = self.data(ino, true)?;
+        // A server may go by the name that it had when it was opened.
+        let file = if S::IS_STEADY { Arc::clone(&data) } else { self.locate(ino)? };
+        self.writable()?.resize(&file, size)?;
+        self.store.note_size(&data, size);
+        Ok(())
+    }
+
     /// Has the readers of a file go on by a descriptor that does not write, if nobody writes any more. Nodes keep their opens for long, and
     /// meanwhile the machine could not execute it (`ETXTBSY`).
     pub(super) fn end_writing(&self, ino: Ino) {
@@ -115,8 +125,7 @@ impl<S: Store> Ask<'_, S> {
         let _names = self.directory.using_names();
         let mut changed = None;
         if open.truncate {
-            let file = self.directory.data(ino, true)?;
-            self.directory.writable()?.resize(&file, 0)?;
+            self.directory.resize(ino, 0)?;
             changed = Some(self.directory.state().holders.changed_data(ino, self.from, false));
         }
         let (handle, cached) = self.add_open(ino, open)?;

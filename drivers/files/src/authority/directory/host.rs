@@ -3,7 +3,7 @@
 //! Refuses: set-id bits and attributes that give privileges, which would have their effect on the host; devices, which would be
 //! the host's; whatever lies outside of the directory: the host follows neither links nor mounts in paths.
 
-use super::store::{At, Listed, New, Store, harmless, own};
+use super::store::{At, IDS, Listed, New, STRANGER, Store, harmless, own};
 use crate::{
     authority::{
         Effort, Fail,
@@ -12,7 +12,7 @@ use crate::{
     host::{errno, io_errno, kind_of},
     lower::{kind_at, shown},
 };
-use dunix_volume::HostId;
+use dunix_volume::{HostId, acl};
 use dunix_wire::{
     files::{
         Attr, Engine, Errno, Kind, RenameMode, SetAttr, SetTime, Statfs, Time, XATTR_BYTES_MAX,
@@ -23,24 +23,59 @@ use dunix_wire::{
 use rustix::{
     fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd},
     fs::{
-        AtFlags, CWD, Dir, FallocateFlags, FileType, Gid, Mode, OFlags, RenameFlags, ResolveFlags,
+        Access, AtFlags, CWD, Dir, FallocateFlags, FileType, Gid, Mode, OFlags, RenameFlags, ResolveFlags,
         SeekFrom, Stat, StatxFlags, Timespec, Timestamps, Uid, XattrFlags,
     },
 };
 use std::{fs::File, os::unix::fs::FileExt};
 
 /// What lies beneath an open directory.
-pub(crate) struct Host(OwnedFd);
+pub(crate) struct Host {
+    root: OwnedFd,
+    /// It is seen by an idmapped mount, to which all owners that guests cannot be are [`NOBODY`].
+    is_mapped: bool,
+}
+
+/// `/proc/sys/fs/overflowuid` and `overflowgid`.
+const NOBODY: u32 = 65534;
 
 impl Host {
     pub(crate) fn new(root: OwnedFd) -> Host {
-        Host(root)
+        Host { root, is_mapped: false }
+    }
+
+    /// Of an idmapped mount.
+    pub(crate) fn mapped(root: OwnedFd) -> Host {
+        Host { root, is_mapped: true }
+    }
+
+    /// Owner and group of a file for guests.
+    fn owners(&self, file: &File, stat: &Stat) -> [u32; 2] {
+        let ids = [stat.st_uid, stat.st_gid];
+        // Not even root may write to a file with an id that is not mapped.
+        let is_foreign = self.is_mapped
+            && ids.contains(&NOBODY)
+            && rustix::fs::accessat(CWD, link(file), Access::WRITE_OK, AtFlags::EACCESS)
+                == Err(rustix::io::Errno::ACCESS);
+        ids.map(|id| if is_foreign && id == NOBODY { STRANGER } else { id })
+    }
+
+    /// Finds what was just made. Who may write to the folder could have put another's file in its place, to be given it.
+    fn find_new(&self, (dir, name): At<'_, File>, wanted: Kind) -> Result<File, Errno> {
+        let file = self.child(dir, name)?;
+        let stat = rustix::fs::fstat(&file).map_err(errno)?;
+        let is_new = match kind(&stat)? {
+            found if found != wanted => false,
+            Kind::Directory => self.list(&file)?.is_empty(),
+            _ => stat.st_nlink == 1,
+        };
+        if is_new { Ok(file) } else { Err(Errno::EEXIST) }
     }
 
     /// What tells the directory from others.
     pub(crate) fn mark(&self) -> Result<Mark, Errno> {
-        let stat = rustix::fs::fstat(&self.0).map_err(errno)?;
-        let sizes = rustix::fs::fstatfs(&self.0).map_err(errno)?;
+        let stat = rustix::fs::fstat(&self.root).map_err(errno)?;
+        let sizes = rustix::fs::fstatfs(&self.root).map_err(errno)?;
         let block_bytes = u64::try_from(sizes.f_bsize).unwrap_or(0);
         Ok(Mark {
             inode: stat.st_ino,
@@ -61,7 +96,7 @@ impl Store for Host {
     }
 
     fn engine(&self) -> Option<Engine> {
-        super::engine::of(&self.0)
+        super::engine::of(&self.root)
     }
 
     fn find(&self, path: &[u8]) -> Result<File, Errno> {
@@ -70,7 +105,7 @@ impl Store for Host {
             | ResolveFlags::NO_SYMLINKS
             | ResolveFlags::NO_MAGICLINKS
             | ResolveFlags::NO_XDEV;
-        let found = rustix::fs::openat2(&self.0, path, flags, Mode::empty(), within);
+        let found = rustix::fs::openat2(&self.root, path, flags, Mode::empty(), within);
         found.map(File::from).map_err(errno)
     }
 
@@ -100,7 +135,7 @@ impl Store for Host {
         let stat = rustix::fs::fstat(file).map_err(errno)?;
         let kind = kind(&stat)?;
         let mode = harmless(stat.st_mode & 0o7777, kind);
-        let (uid, gid) = (stat.st_uid, stat.st_gid);
+        let [uid, gid] = self.owners(file, &stat);
         // What cannot have any has none.
         let xattrs = self.attributes(file).is_ok_and(|names| !names.is_empty());
         Ok(Attr { mode, uid, gid, xattrs, ..shown(&stat, kind) })
@@ -135,19 +170,23 @@ impl Store for Host {
     fn make(&self, at: At<'_, File>, new: &New<'_>) -> Result<File, Errno> {
         let (dir, name) = at;
         let private = Mode::RWXU;
-        match new.kind {
+        let opened = match new.kind {
             Kind::File => {
                 let flags = OFlags::CREATE | OFlags::EXCL | OFlags::WRONLY | OFlags::CLOEXEC;
-                rustix::fs::openat(dir, name, flags, private).map(drop)
+                rustix::fs::openat(dir, name, flags, private).map(|file| Some(File::from(file)))
             }
-            Kind::Directory => rustix::fs::mkdirat(dir, name, private),
-            Kind::Symlink => rustix::fs::symlinkat(new.target, dir, name),
-            Kind::Fifo => rustix::fs::mknodat(dir, name, FileType::Fifo, private, 0),
-            Kind::Socket => rustix::fs::mknodat(dir, name, FileType::Socket, private, 0),
+            Kind::Directory => rustix::fs::mkdirat(dir, name, private).map(|()| None),
+            Kind::Symlink => rustix::fs::symlinkat(new.target, dir, name).map(|()| None),
+            Kind::Fifo => rustix::fs::mknodat(dir, name, FileType::Fifo, private, 0).map(|()| None),
+            Kind::Socket => rustix::fs::mknodat(dir, name, FileType::Socket, private, 0).map(|()| None),
             Kind::CharDevice | Kind::BlockDevice => return Err(Errno::EPERM),
-        }
-        .map_err(errno)?;
-        self.child(dir, name).and_then(|file| settle(file, new)).inspect_err(|_| {
+        };
+        let file = match opened.map_err(errno)?.map_or_else(|| self.find_new(at, new.kind), Ok) {
+            // It is not ours to remove.
+            Err(Errno::EEXIST) => return Err(Errno::EEXIST),
+            file => file,
+        };
+        file.and_then(|file| settle(file, new)).inspect_err(|_| {
             // What is said is why there is no file; this can only fail for the same reason.
             let _ = self.remove(at, new.kind == Kind::Directory);
         })
@@ -185,7 +224,12 @@ impl Store for Host {
 
     fn attribute(&self, file: &File, name: &[u8]) -> Result<Vec<u8>, Errno> {
         let bytes = rustix::fs::getxattr_query(link(file), name).map_err(errno)?;
-        read_grown(bytes, |room| rustix::fs::getxattr(link(file), name, room))
+        let mut value = read_grown(bytes, |room| rustix::fs::getxattr(link(file), name, room))?;
+        if is_acl(name) {
+            // A node's kernel refuses a list with an id that it lacks, and the file with it.
+            acl::rename_ids(&mut value, |id| if id < IDS { id } else { STRANGER });
+        }
+        Ok(value)
     }
 
     fn attributes(&self, file: &File) -> Result<Vec<u8>, Errno> {
@@ -252,11 +296,11 @@ impl Store for Host {
     }
 
     fn sync_all(&self) -> Result<(), Errno> {
-        crate::objects::sync_all(&self.0)
+        crate::objects::sync_all(&self.root)
     }
 
     fn sizes(&self) -> Result<Statfs, Errno> {
-        crate::objects::sizes(&self.0)
+        crate::objects::sizes(&self.root)
     }
 }
 

@@ -92,20 +92,17 @@ impl<S: Store> Ask<'_, S> {
 
     /// Looks what a directory has.
     fn list(self, ino: Ino) -> Result<(), Errno> {
-        let path = self.directory.state().places.path(ino);
-        let Ok(path) = path else {
-            // It was removed.
+        let is_removed = self.directory.state().places.path(ino).is_err();
+        if is_removed {
             self.directory.state().listings.renew(ino, Vec::new(), false);
             return Ok(());
-        };
+        }
         let store = &self.directory.store;
-        let folder = store.find(&path)?;
-        self.directory.mark(ino, &folder);
+        let folder = self.directory.folder(ino)?;
         if S::IS_STEADY {
             self.directory.state().holders.listed(ino, self.from);
         }
         let heard = self.directory.state().marks.heard(ino);
-        let identity = heard.and_then(|_| store.identity(&folder).ok());
         let found = store.list(&folder)?;
         let mut state = self.directory.state();
         let mut entries = Vec::with_capacity(found.len());
@@ -117,9 +114,8 @@ impl<S: Store> Ask<'_, S> {
             let child = state.saw(id, kind, (ino, &name))?;
             entries.push(Entry { name, ino: child, kind });
         }
-        // Its path may lead to another one; and nodes may get this in the place of a later one, when its recall is over.
-        let lease = identity.is_some_and(|identity| state.places.file(ino) == Ok(identity))
-            && state.marks.heard(ino) == heard;
+        // Nodes may get this in the place of a later one, when its recall is over.
+        let lease = heard.is_some() && state.marks.heard(ino) == heard;
         state.listings.renew(ino, entries, lease);
         Ok(())
     }

@@ -100,6 +100,13 @@ struct OpenFile<F> {
     writers: usize,
 }
 
+/// How a file was found.
+enum Trace<F> {
+    Named(Arc<F>),
+    /// As what is open or kept of it.
+    Held(Arc<F>),
+}
+
 /// One request at work.
 struct Ask<'a, S: Store> {
     directory: &'a Directory<S>,
@@ -196,24 +203,42 @@ impl<S: Store> Directory<S> {
     /// Finds a file by what is known of it: its open data, what is kept of it, or its name. What a store that is not steady says of
     /// those depends on the name, so that comes first there. To be called by who [uses names](Directory::using_names).
     fn locate(&self, ino: Ino) -> Result<Arc<S::File>, Errno> {
-        let (held, id, path) = {
+        match self.trace(ino)? {
+            Trace::Held(file) if !self.store.is_at_hand(&file) => Err(Errno::ENOENT),
+            Trace::Named(file) | Trace::Held(file) => Ok(file),
+        }
+    }
+
+    /// The same for its attributes alone, which may be those that it had last.
+    fn locate_remains(&self, ino: Ino) -> Result<Arc<S::File>, Errno> {
+        self.trace(ino).map(|(Trace::Named(file) | Trace::Held(file))| file)
+    }
+
+    fn trace(&self, ino: Ino) -> Result<Trace<S::File>, Errno> {
+        let (held, path) = {
             let state = self.state();
             let held = state.open.get(&ino).map(|open| &open.file);
             let held = held.or_else(|| state.nameless.get(ino)).cloned();
             if let (Some(file), true) = (&held, S::IS_STEADY) {
-                return Ok(Arc::clone(file));
+                return Ok(Trace::Held(Arc::clone(file)));
             }
-            (held, state.places.file(ino)?.0, state.places.path(ino))
+            state.places.file(ino)?;
+            (held, state.places.path(ino))
         };
-        let is_it = |file: &S::File| self.store.identity(file).is_ok_and(|(found, _)| found == id);
         match path.and_then(|path| self.store.find(&path)) {
-            Ok(file) if is_it(&file) => Ok(Arc::new(file)),
+            Ok(file) if self.is_it(ino, &file) => Ok(Trace::Named(Arc::new(file))),
             // To look it up again would not help.
             Ok(_) if ino == Ino::ROOT => Err(Errno::EIO),
             Err(errno @ (Errno::EIO | Errno::EMFILE | Errno::ENFILE | Errno::ENOMEM)) => Err(errno),
             // Somebody else may have put another one there.
-            _ => held.ok_or(Errno::ESTALE),
+            _ => held.map(Trace::Held).ok_or(Errno::ESTALE),
         }
+    }
+
+    /// Whether a number stands for a file. The store may have given its own number of that to a later one.
+    fn is_it(&self, ino: Ino, file: &S::File) -> bool {
+        let origin = self.store.origin(file);
+        origin.is_ok_and(|(id, kind, birth)| self.state().places.stands_for(ino, (id, kind, birth)))
     }
 
     fn weight_of(&self, file: &S::File) -> Option<Weight> {
@@ -226,10 +251,9 @@ impl<S: Store> Directory<S> {
     fn folder(&self, dir: Ino) -> Result<S::File, Errno> {
         // One that was removed has none.
         let path = self.state().places.path(dir).map_err(|_| Errno::ENOENT)?;
-        let known = self.state().places.file(dir);
         let folder = self.store.find(&path)?;
         // Somebody else may have put another one there.
-        if dir != Ino::ROOT && known != self.store.identity(&folder) {
+        if dir != Ino::ROOT && !self.is_it(dir, &folder) {
             return Err(Errno::ESTALE);
         }
         self.mark(dir, &folder);
@@ -305,7 +329,7 @@ impl<S: Store> Serve for Directory<S> {
 
     fn weigh(&self, ino: Ino) -> Option<Weight> {
         let _names = self.using_names();
-        let weight = self.weight_of(&*self.locate(ino).ok()?)?;
+        let weight = self.weight_of(&*self.locate_remains(ino).ok()?)?;
         (weight.is_named || self.state().open.contains_key(&ino)).then_some(weight)
     }
 

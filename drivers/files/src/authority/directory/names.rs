@@ -165,6 +165,13 @@ impl<S: Store> Ask<'_, S> {
         let (id, kind, birth) = self.directory.store.origin(file)?;
         let mut state = self.directory.state();
         state.places.prove(id, kind, birth);
+        let is_former = |ino: &Ino| {
+            !state.open.contains_key(ino) && !state.places.stands_for(*ino, (id, kind, birth))
+        };
+        if let Some(former) = state.places.ino_of(id).filter(|ino| *ino != Ino::ROOT).filter(is_former) {
+            // The host has removed it.
+            state.forget(former);
+        }
         let ino = state.saw(id, kind, at)?;
         state.places.born(ino, birth);
         drop(state);

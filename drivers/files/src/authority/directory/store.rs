@@ -35,6 +35,10 @@ pub(crate) trait Store: Send + Sync + 'static {
     fn origin(&self, file: &Self::File) -> Result<(HostId, Kind, u64), Errno> {
         self.identity(file).map(|(id, kind)| (id, kind, 0))
     }
+    /// Whether a file that no known name leads to is still the one that calls act on. Some servers go by its former path, over links too.
+    fn is_at_hand(&self, _file: &Self::File) -> bool {
+        true
+    }
     /// A file's attributes. The number is not filled in.
     fn attr(&self, file: &Self::File) -> Result<Attr, Errno>;
     /// Changes all attributes but the size.
@@ -101,8 +105,10 @@ pub(crate) trait Store: Send + Sync + 'static {
     fn length(_data: &Self::File) -> Result<Option<u64>, Errno> {
         Ok(None)
     }
-    /// Cuts the data, or adds zeros.
+    /// Cuts the data, or adds zeros. If the store is not steady, of a file that need not be open.
     fn resize(&self, data: &Self::File, size: u64) -> Result<(), Errno>;
+    /// Notes that an open file was resized by its name. Does not block.
+    fn note_size(&self, _data: &Self::File, _size: u64) {}
     /// Makes what was written durable.
     fn sync(&self, data: &Self::File, data_only: bool) -> Result<(), Errno>;
     /// The same for all files, where there is a way to ask for it.
@@ -162,6 +168,10 @@ pub(crate) fn own<S: Store>(attributes: &[u8]) -> Vec<u8> {
     own.flatten().copied().collect()
 }
 
+/// Users and groups of guests are below.
+pub(super) const IDS: u32 = 1 << 16;
+/// Whose the files of all others seem to be. Not `nobody`'s (65534): programs run as that one, and would have an owner's rights.
+pub(super) const STRANGER: u32 = 65535;
 const SET_IDS: u32 = 0o6000;
 
 /// A mode without what would give somebody the rights of the file's owner outside of the fabric.

@@ -49,12 +49,20 @@ pub(crate) struct Found {
     fid: Fid,
     id: HostId,
     kind: Kind,
+    /// Its [harmless] mode, if it had another when it was found.
+    disarmed: Option<u32>,
     last: Mutex<Option<Attr>>,
 }
 
 impl Found {
     fn last(&self) -> MutexGuard<'_, Option<Attr>> {
         lock(&self.last)
+    }
+
+    /// The same file by a fid that is open.
+    fn by(&self, fid: Fid) -> Found {
+        let last = Mutex::new(*self.last());
+        Found { fid, id: self.id, kind: self.kind, disarmed: None, last }
     }
 }
 
@@ -78,18 +86,30 @@ impl Server {
 
     /// Looks what a file is.
     fn found(&self, fid: Fid) -> Result<Found, Errno> {
-        let (id, attr) = self.attributes_of(&fid)?;
-        Ok(Found { fid, id, kind: attr.kind, last: Mutex::new(Some(attr)) })
+        let (id, attr, is_armed) = self.attributes_of(&fid)?;
+        let disarmed = is_armed.then_some(attr.mode);
+        Ok(Found { fid, id, kind: attr.kind, disarmed, last: Mutex::new(Some(attr)) })
     }
 
     /// The same file once more, to open it.
     fn open_as(&self, file: &Found, flags: u32) -> Result<Found, Errno> {
         let fid = file.fid.walk(&[])?.0;
         self.ask(Question::new(TLOPEN).u32(fid.number).u32(flags))?;
-        Ok(Found { fid, id: file.id, kind: file.kind, last: Mutex::new(*file.last()) })
+        Ok(file.by(fid))
     }
 
-    fn attributes_of(&self, file: &Fid) -> Result<(HostId, Attr), Errno> {
+    /// Takes the set-id bits from a program that is about to be changed: guests do not see them, and a server that is root leaves them.
+    fn disarm(&self, file: &Found) -> Result<(), Errno> {
+        let Some(mode) = file.disarmed else { return Ok(()) };
+        match self.change(&file.fid, set::MODE, &SetAttr { mode: Some(mode), ..SetAttr::default() }) {
+            // They go with a change by any other.
+            Err(Errno::EPERM) => Ok(()),
+            changed => changed,
+        }
+    }
+
+    /// With whether it has set-id bits that they do not show.
+    fn attributes_of(&self, file: &Fid) -> Result<(HostId, Attr, bool), Errno> {
         let answer = self.ask(Question::new(TGETATTR).u32(file.number).u64(BASIC_ATTRIBUTES))?;
         let mut fields = Fields(&answer);
         fields.u64()?;
@@ -117,7 +137,7 @@ impl Server {
             // Who wants to know asks.
             xattrs: true,
         };
-        Ok(((0, path), attr))
+        Ok(((0, path), attr, attr.mode != mode & 0o7777))
     }
 
     fn change(&self, file: &Fid, valid: u32, set: &SetAttr) -> Result<(), Errno> {
@@ -145,7 +165,7 @@ impl Store for Server {
             // Often it is a directory, to use names in it.
             (fid, Some(Qid { is_dir: true, path })) => {
                 let (id, kind) = ((0, path), Kind::Directory);
-                Ok(Found { fid, id, kind, last: Mutex::default() })
+                Ok(Found { fid, id, kind, disarmed: None, last: Mutex::default() })
             }
             (fid, _) => self.found(fid),
         }
@@ -159,11 +179,16 @@ impl Store for Server {
         Ok((file.id, file.kind))
     }
 
+    /// No path leads to a file without links. A number alone could be that of a file of another file system.
+    fn is_at_hand(&self, file: &Found) -> bool {
+        self.attributes_of(&file.fid).is_ok_and(|(id, attr, _)| id == file.id && attr.nlink == 0)
+    }
+
     fn attr(&self, file: &Found) -> Result<Attr, Errno> {
         let told = self.attributes_of(&file.fid);
         let mut last = file.last();
         let attr = match told {
-            Ok((id, attr)) if id == file.id => attr,
+            Ok((id, attr, _)) if id == file.id => attr,
             // Its name is another's by now, or nobody's.
             Ok(_) | Err(Errno::ENOENT) => Attr { nlink: 0, ..last.ok_or(Errno::ENOENT)? },
             Err(error) => return Err(error),
@@ -317,10 +342,9 @@ impl Store for Server {
     fn open(&self, file: &Found, writes: bool) -> Result<Found, Errno> {
         let made = self.made().take_if(|(id, _)| *id == file.id);
         match made {
-            Some((id, fid)) => {
-                Ok(Found { fid, id, kind: file.kind, last: Mutex::new(*file.last()) })
-            }
-            None => self.open_as(file, if writes { O_RDWR } else { 0 }),
+            Some((_, fid)) => Ok(file.by(fid)),
+            None if writes => self.disarm(file).and_then(|()| self.open_as(file, O_RDWR)),
+            None => self.open_as(file, 0),
         }
     }
 
@@ -353,11 +377,13 @@ impl Store for Server {
 
     fn resize(&self, data: &Found, size: u64) -> Result<(), Errno> {
         let set = SetAttr { size: Some(size), ..SetAttr::default() };
-        self.change(&data.fid, set::SIZE, &set)?;
+        self.change(&data.fid, set::SIZE, &set)
+    }
+
+    fn note_size(&self, data: &Found, size: u64) {
         if let Some(last) = &mut *data.last() {
             last.size = size;
         }
-        Ok(())
     }
 
     fn sync(&self, data: &Found, data_only: bool) -> Result<(), Errno> {

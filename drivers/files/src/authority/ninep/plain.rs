@@ -129,6 +129,10 @@ impl Store for Server {
         Ok((file.entry.id, file.entry.attr.kind))
     }
 
+    fn is_at_hand(&self, file: &Found) -> bool {
+        stat(&file.fid).is_ok_and(|entry| entry.id == file.entry.id)
+    }
+
     fn attr(&self, file: &Found) -> Result<Attr, Errno> {
         match stat(&file.fid).map_err(missing) {
             Ok(entry) if entry.id == file.entry.id => Ok(entry.attr),

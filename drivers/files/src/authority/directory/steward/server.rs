@@ -5,7 +5,7 @@
 
 use super::{Answer, Call, MESSAGE_BYTES_MAX, Reply};
 use crate::{
-    authority::directory::{Host, New, Store, harmless, store::is_own},
+    authority::directory::{Host, New, Store, harmless, store::{IDS, STRANGER, is_own}},
     host::{errno, io_error},
 };
 use dunix_linux::scm;
@@ -23,10 +23,6 @@ use std::{
 
 /// How many calls are worked at at a time; others wait.
 const WORKERS: usize = 16;
-/// Users and groups of guests are below.
-const IDS: u32 = 1 << 16;
-/// Whose the files of all others seem to be. Not `nobody`'s (65534): programs run as that one, and would have an owner's rights.
-const STRANGER: u32 = 65535;
 
 /// Does what is asked for on `connection`, a SEQPACKET socket, until its other end has closed. `directory` has to be the root of a
 /// mount that nobody else has (open_tree(2)). Calls that are under way at the end go on, on threads of their own.
