@@ -120,9 +120,10 @@ impl Body {
             },
             Place::Lower { path, file } => {
                 // A descriptor of its own: a copy moves the offset.
-                let open = || match file.as_ref().filter(|_| path.is_empty()) {
+                let open = || match file {
+                    // What has been read so far: the host may have put another file at its path.
                     Some(kept) => File::open(format!("/proc/self/fd/{}", kept.as_raw_fd()))
-                        .map_err(|_| Errno::EIO),
+                        .map_err(|error| host::io_errno(&error)),
                     None => stores.lower.open(path),
                 };
                 Arc::new(self.copy_up(stores, keep, attr, open)?)
@@ -148,6 +149,11 @@ impl Body {
             Place::Object { file: Some(file) } => set_times(file, atime, mtime),
             Place::Object { file: None } => stores.objects.set_times(self.ino, atime, mtime),
         }
+    }
+
+    /// Whether its next use opens a path of the lower.
+    pub(crate) fn goes_by_path(&self) -> bool {
+        self.place.try_lock().is_ok_and(|place| matches!(*place, Place::Lower { file: None, .. }))
     }
 
     /// The lower has it elsewhere now, or nowhere. A descriptor serves on.

@@ -268,12 +268,28 @@ pub(crate) fn sizes(file: impl AsFd) -> Result<Statfs, Errno> {
 }
 
 /// Copies all data of `from` to an empty file. Holes stay holes; the host shares blocks if it can.
-pub(crate) fn copy(from: &File, mut to: &File) -> Result<(), Errno> {
+pub(crate) fn copy(from: &File, to: &File) -> Result<(), Errno> {
+    /// So often it begins anew for a file that the host keeps changing; then it is what cp(1) would make of it.
+    const TRIES_MAX: usize = 4;
+    for _ in 1..TRIES_MAX {
+        if try_copy(from, to).map_err(|error| io_errno(&error))? {
+            return Ok(());
+        }
+        to.set_len(0).map_err(|error| io_errno(&error))?;
+    }
+    try_copy(from, to).map(drop).map_err(|error| io_errno(&error))
+}
+
+/// Returns false if what it has taken for holes may have been cut off meanwhile.
+fn try_copy(from: &File, mut to: &File) -> io::Result<bool> {
+    let (before, mut copied) = (from.metadata()?, 0);
     let size = read_runs(from, |offset, mut run| {
         seek(to, SeekFrom::Start(offset))?;
-        io::copy(&mut run, &mut to)
-    });
-    size.and_then(|size| to.set_len(size)).map_err(|error| io_errno(&error))
+        io::copy(&mut run, &mut to).inspect(|bytes| copied += bytes)
+    })?;
+    let after = from.metadata()?;
+    to.set_len(size.min(after.len()))?;
+    Ok(copied >= size || (before.len(), before.modified()?) == (after.len(), after.modified()?))
 }
 
 /// Has what lies between the holes of a file be read, each run with its offset. Returns the file's size.
@@ -304,6 +320,21 @@ fn name(ino: Ino) -> String {
 mod tests {
     use super::*;
     use std::os::unix::fs::{FileExt, MetadataExt};
+
+    #[test]
+    fn what_is_cut_during_a_copy_leaves_no_zeros() {
+        let [from, to] = [(); 2].map(|()| tempfile::tempfile().unwrap());
+        from.write_all_at(&vec![1; 64 << 20], 0).unwrap();
+        std::thread::scope(|scope| {
+            let copying = scope.spawn(|| copy(&from, &to));
+            while to.metadata().unwrap().len() == 0 && !copying.is_finished() {}
+            from.set_len(1).unwrap();
+            assert_eq!(copying.join().unwrap(), Ok(()));
+        });
+        let mut last = [0];
+        to.read_exact_at(&mut last, to.metadata().unwrap().len() - 1).unwrap();
+        assert_eq!(last, [1]);
+    }
 
     #[test]
     fn only_what_was_made_or_kept_is_looked_for() {

@@ -134,6 +134,48 @@ fn an_open_file_outlives_its_replacement() {
 }
 
 #[test]
+fn a_write_goes_to_the_file_that_was_read() {
+    with("a_write_goes_to_the_file_that_was_read", "printf old > f", |fabric| {
+        let open =
+            fs::File::options().read(true).write(true).open(fabric.at(1, "f")).expect("open");
+        let mut data = [0; 3];
+        open.read_exact_at(&mut data, 0).expect("read");
+        let _unheard = fabric.hold_still();
+        shell(&fabric.lower, "printf new > g; mv g f");
+        open.write_all_at(b"O", 0).expect("written");
+        open.read_exact_at(&mut data, 0).expect("read");
+        assert_eq!(&data, b"Old");
+    });
+}
+
+/// Whichever name a file was found by, and whether the other one was seen before that was removed or not.
+#[test]
+fn a_link_does_not_follow_what_comes_in_place_of_a_removed_one() {
+    let test = "a_link_does_not_follow_what_comes_in_place_of_a_removed_one";
+    with(test, "true", |fabric| {
+        fabric.on_host(
+            "for d in a b; do mkdir $d $d/below; echo $d > $d/x; ln $d/x $d/below/y; done",
+        );
+        shell(&fabric.mounts[0], "stat a/x a/below/y b/x; rm a/x b/x; ls b/below");
+        fabric.on_host("for d in a b; do echo other > n; mv n $d/x; done");
+        assert_eq!(shell(&fabric.mounts[1], "cat a/below/y b/below/y"), "a\nb\n");
+        fabric.restart(|_| {});
+        assert_eq!(shell(&fabric.mounts[1], "cat a/below/y b/below/y"), "a\nb\n");
+    });
+}
+
+/// As in an upgrade of a program with two names.
+#[test]
+fn all_links_of_a_touched_file_follow_after_a_restart() {
+    with("all_links_of_a_touched_file_follow_after_a_restart", "echo old > a; ln a b", |fabric| {
+        shell(&fabric.mounts[0], "chmod 600 a");
+        (0..2).for_each(|_| fabric.restart(|_| {}));
+        fabric.on_host("for f in a b; do echo new > n; mv n $f; done");
+        assert_eq!(shell(&fabric.mounts[1], "cat a b"), "new\nnew\n");
+    });
+}
+
+#[test]
 fn a_file_that_has_grown_unheard_is_read_whole() {
     with("a_file_that_has_grown_unheard_is_read_whole", "true", |fabric| {
         fabric.on_host("echo one > f; ln f ../elsewhere");

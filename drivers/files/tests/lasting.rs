@@ -86,6 +86,25 @@ fn data_outlast_names_that_came_later() {
     });
 }
 
+/// What the host has at a name now does not get the number of what the fabric has kept.
+#[test]
+fn data_outlast_new_files_at_their_former_names() {
+    in_private_namespace("data_outlast_new_files_at_their_former_names", || {
+        let mut fabric = Fabric::start(1, Shared::LastingView, fill);
+        fabric.restart(|lower| {
+            shell(lower, "for f in a b; do echo host > var/$f; ln var/$f var/$f.link; done");
+        });
+        let write = "echo mine | tee -a var/a var/b > tmp/f; mv tmp kept; sync -f .";
+        shell(&fabric.at(0, ""), write);
+        // One of the two is not the name by which its file was found.
+        fabric.restart(|lower| {
+            shell(lower, "cd var; for f in a b.link; do echo new > n; mv n $f; done");
+        });
+        let look = "cat kept/f; for f in a b; do cat var/$f* | grep -m1 mine; done";
+        assert_eq!(shell(&fabric.at(0, ""), look), "mine\n".repeat(3));
+    });
+}
+
 /// A file system without room refuses what needs some, lets files be removed, and keeps what there was.
 #[test]
 fn a_full_disk_loses_nothing() {

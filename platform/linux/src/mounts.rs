@@ -47,7 +47,9 @@ pub fn make_memory(bytes_max: u64, mode: &str) -> io::Result<OwnedFd> {
     let context = fsopen("tmpfs", FsOpenFlags::FSOPEN_CLOEXEC)?;
     let size = bytes_max.to_string();
     let inodes = (bytes_max / INODE_BYTES).max(INODES_MIN).to_string();
-    for (key, value) in [("source", "dunix"), ("mode", mode), ("size", &size), ("nr_inodes", &inodes)] {
+    for (key, value) in
+        [("source", "dunix"), ("mode", mode), ("size", &size), ("nr_inodes", &inodes)]
+    {
         fsconfig_set_string(&context, key, value)?;
     }
     fsconfig_create(&context)?;

@@ -6,8 +6,8 @@ use dunix_conformance::{Scenario, main as run};
 use scenarios::{
     ahead, brief, bulk, changes, checkpoints, commands, companions, confined, connections,
     datagrams, descriptors, devices, drains, extremes, faults, limits, mappings, memory, moved,
-    moved_locks, outsiders, named, native, posix, privileges, processes, quotas, renames, scripts, servers,
-    stewards, strict, terminals, tracing, volumes, waits, walks,
+    moved_locks, named, native, outsiders, posix, privileges, processes, quotas, renames, scripts,
+    servers, stewards, strict, terminals, tracing, volumes, waits, walks,
 };
 use std::process::ExitCode;
 

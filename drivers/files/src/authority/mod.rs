@@ -698,6 +698,11 @@ impl Ask<'_> {
         if self.effort == Effort::Prompt && !body.is_free() {
             return Err(Fail::Deferred);
         }
+        if body.goes_by_path() {
+            // It may have lost the name by which it was found.
+            let (_, path) = self.authority.state().tree.content(ino)?;
+            body.moved_to(path);
+        }
         Ok(body)
     }
 

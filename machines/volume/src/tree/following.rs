@@ -49,7 +49,11 @@ impl Tree {
     pub fn followed(&self, dir: Ino, name: &[u8]) -> Option<Ino> {
         let Entry { ino, is_lower, .. } = self.entry(dir.0, name)?;
         let node = self.nodes.get(&ino).filter(|node| node.content == Content::Lower)?;
-        (is_lower || node.origin.as_ref()?.is(&self.taken_from(dir)?, name)).then_some(Ino(ino))
+        let is_its_place = || {
+            let mut places = node.origin.iter().chain(self.twins.get(&ino).into_iter().flatten());
+            self.taken_from(dir).is_some_and(|path| places.any(|place| place.is(&path, name)))
+        };
+        (is_lower || is_its_place()).then_some(Ino(ino))
     }
 
     /// The directory and the name by which an inode of the lower was found.
@@ -178,9 +182,38 @@ impl Tree {
             false => 0,
         };
         if node.is_recorded {
-            self.changed(ino);
+            self.changed_origin(ino);
         }
         self.bury(ino)
+    }
+
+    /// Has a file's data be read by another of its places in the lower, if the tree has taken away the name by which it was found: what the lower
+    /// puts there is not followed.
+    pub(super) fn find_anew(&mut self, ino: Ino) {
+        let leads = |place: &Origin| {
+            self.entry(place.parent, &place.name).is_some_and(|entry| entry.ino == ino.0)
+        };
+        let Some(twins) = self.twins.get(&ino.0) else { return };
+        let is_lost = self.node(ino).is_ok_and(|node| {
+            node.is_changed && node.content == Content::Lower && !node.origin.iter().any(leads)
+        });
+        if is_lost
+            && let Some(at) = twins.iter().position(leads)
+            && let Some((twins, node)) = self.twins.get_mut(&ino.0).zip(self.nodes.get_mut(&ino.0))
+        {
+            node.origin = Some(twins.swap_remove(at));
+            self.changed_origin(ino);
+        }
+    }
+
+    /// The name at a recorded inode's origin is recorded, too.
+    fn changed_origin(&mut self, ino: Ino) {
+        self.changed(ino);
+        if let Some((dir, name)) = self.first_entry(ino)
+            && self.entry(dir.0, &name).is_some_and(|entry| entry.ino == ino.0)
+        {
+            self.changed_name(dir, &Arc::from(name));
+        }
     }
 }
 

@@ -311,10 +311,13 @@ impl Tree {
             order.insert(cookie, Arc::clone(&name));
             names.insert(name, Entry { ino: child, cookie, is_lower: true });
         }
+        let children = names.values().map(|entry| entry.ino);
+        let linked: Vec<u64> = children.filter(|child| self.twins.contains_key(child)).collect();
         if let Some(dir) = self.nodes.get_mut(&ino.0).and_then(|node| node.dir.as_mut()) {
             dir.names = Some(names);
             dir.order = order;
         }
+        linked.into_iter().for_each(|file| self.find_anew(Ino(file)));
         self.order_as_before(ino.0);
         self.took_over(ino);
     }

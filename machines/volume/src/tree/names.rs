@@ -420,6 +420,7 @@ impl Tree {
         let attr = &mut self.meta_mut(ino)?.attr;
         attr.nlink = if is_dir { 0 } else { attr.nlink.saturating_sub(1) };
         attr.ctime = now;
+        self.find_anew(ino);
         Ok(Removed { ino, gone: self.bury(ino) })
     }
 }

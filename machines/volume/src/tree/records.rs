@@ -446,6 +446,10 @@ impl Restoring {
         broken.map(|(dir, (name, _))| (Ino(dir), name.as_slice()))
     }
 
+    fn has(&self, ino: Ino) -> bool {
+        self.inodes.contains_key(&ino.0)
+    }
+
     /// Whether the tree may have given it.
     fn is_number(&self, ino: Ino) -> bool {
         ino == Ino::ROOT || ino > Ino::ROOT && ino.volume() == Ino(self.highest).volume()
@@ -617,19 +621,27 @@ impl Restoring {
         for LowerEntry { name, kind, id } in
             self.listings.get(&path[..]).cloned().unwrap_or_default()
         {
-            if names.contains_key(&name) {
-                taken.hidden.insert(Arc::from(name));
-                continue;
-            }
-            let file = tree.lower_ids.get(&id).filter(|_| kind != Kind::Directory);
-            if let Some(&ino) = file.filter(|ino| self.inodes.contains_key(ino)) {
-                taken.hidden.insert(Arc::from(name.as_slice()));
-                names.insert(name, Some(Ino(ino)));
-                continue;
+            // It has led to a file that the lower has no more where it was found.
+            if names.get(&name).copied().flatten().is_some_and(|ino| !self.has(ino)) {
+                names.remove(&name);
             }
             let name: Arc<[u8]> = Arc::from(name);
             let origin = Origin { dir: Arc::clone(&path), name: Arc::clone(&name), parent: dir };
-            let ino = tree.adopt(kind, id, origin, former.get(&name[..]).copied());
+            let file = tree.lower_ids.get(&id).filter(|_| kind != Kind::Directory);
+            let file = file.and_then(|ino| self.inodes.get(ino));
+            if file.is_some() || names.contains_key(&name[..]) {
+                let led = *names.entry(name.to_vec()).or_insert(file.map(|file| file.ino));
+                if let Some(file) =
+                    file.filter(|file| led == Some(file.ino) && !file.is_at(&origin))
+                {
+                    tree.twins.entry(file.ino.0).or_default().push(origin);
+                }
+                taken.hidden.insert(name);
+                continue;
+            }
+            // Recorded inodes are not all in the tree yet.
+            let former = former.get(&name[..]).copied().filter(|ino| !self.has(*ino));
+            let ino = tree.adopt(kind, id, origin, former);
             taken.add(name, ino, true, None);
         }
         taken
@@ -648,6 +660,10 @@ impl Inode {
     fn lower_dir(&self) -> Option<LowerPath> {
         let place = self.lower.as_ref()?;
         Some(if self.kind == Kind::Directory { lower_path(place) } else { place.0.clone() })
+    }
+
+    fn is_at(&self, place: &Origin) -> bool {
+        self.lower.as_ref().is_some_and(|(dir, name)| place.is(dir, name))
     }
 
     fn is_nameless(&self) -> bool {

@@ -64,7 +64,8 @@ print(*seen(lambda: os.listdir(folder)), seen(lambda: open(f'/proc/self/fd/{file
     let mut run = run.spawn().map_err(|error| error.to_string())?;
     let mut lines = BufReader::new(run.stdout.take().ok_or("no output")?).lines();
     lines.next();
-    directory.script("rm file; printf other > other; rmdir open; mkdir closed; touch closed/name")?;
+    directory
+        .script("rm file; printf other > other; rmdir open; mkdir closed; touch closed/name")?;
     // The volume follows the machine before each program.
     says(lab, &volume, "")?;
     drop(run.stdin.take());

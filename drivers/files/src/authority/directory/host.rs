@@ -23,8 +23,8 @@ use dunix_wire::{
 use rustix::{
     fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd},
     fs::{
-        Access, AtFlags, CWD, Dir, FallocateFlags, FileType, Gid, Mode, OFlags, RenameFlags, ResolveFlags,
-        SeekFrom, Stat, StatxFlags, Timespec, Timestamps, Uid, XattrFlags,
+        Access, AtFlags, CWD, Dir, FallocateFlags, FileType, Gid, Mode, OFlags, RenameFlags,
+        ResolveFlags, SeekFrom, Stat, StatxFlags, Timespec, Timestamps, Uid, XattrFlags,
     },
 };
 use std::{fs::File, os::unix::fs::FileExt};
@@ -178,7 +178,9 @@ impl Store for Host {
             Kind::Directory => rustix::fs::mkdirat(dir, name, private).map(|()| None),
             Kind::Symlink => rustix::fs::symlinkat(new.target, dir, name).map(|()| None),
             Kind::Fifo => rustix::fs::mknodat(dir, name, FileType::Fifo, private, 0).map(|()| None),
-            Kind::Socket => rustix::fs::mknodat(dir, name, FileType::Socket, private, 0).map(|()| None),
+            Kind::Socket => {
+                rustix::fs::mknodat(dir, name, FileType::Socket, private, 0).map(|()| None)
+            }
             Kind::CharDevice | Kind::BlockDevice => return Err(Errno::EPERM),
         };
         let file = match opened.map_err(errno)?.map_or_else(|| self.find_new(at, new.kind), Ok) {

@@ -168,7 +168,9 @@ impl<S: Store> Ask<'_, S> {
         let is_former = |ino: &Ino| {
             !state.open.contains_key(ino) && !state.places.stands_for(*ino, (id, kind, birth))
         };
-        if let Some(former) = state.places.ino_of(id).filter(|ino| *ino != Ino::ROOT).filter(is_former) {
+        if let Some(former) =
+            state.places.ino_of(id).filter(|ino| *ino != Ino::ROOT).filter(is_former)
+        {
             // The host has removed it.
             state.forget(former);
         }

@@ -101,7 +101,8 @@ impl Server {
     /// Takes the set-id bits from a program that is about to be changed: guests do not see them, and a server that is root leaves them.
     fn disarm(&self, file: &Found) -> Result<(), Errno> {
         let Some(mode) = file.disarmed else { return Ok(()) };
-        match self.change(&file.fid, set::MODE, &SetAttr { mode: Some(mode), ..SetAttr::default() }) {
+        match self.change(&file.fid, set::MODE, &SetAttr { mode: Some(mode), ..SetAttr::default() })
+        {
             // They go with a change by any other.
             Err(Errno::EPERM) => Ok(()),
             changed => changed,

@@ -5,7 +5,10 @@
 
 use super::{Answer, Call, MESSAGE_BYTES_MAX, Reply};
 use crate::{
-    authority::directory::{Host, New, Store, harmless, store::{IDS, STRANGER, is_own}},
+    authority::directory::{
+        Host, New, Store, harmless,
+        store::{IDS, STRANGER, is_own},
+    },
     host::{errno, io_error},
 };
 use dunix_linux::scm;
