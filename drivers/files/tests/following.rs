@@ -164,6 +164,16 @@ fn a_link_does_not_follow_what_comes_in_place_of_a_removed_one() {
     });
 }
 
+#[test]
+fn a_renamed_file_outlasts_its_other_link() {
+    with("a_renamed_file_outlasts_its_other_link", "true", |fabric| {
+        fabric.on_host("mkdir first later; echo data > first/a; ln first/a later/b");
+        shell(&fabric.mounts[0], "mv first/a renamed; ls later");
+        fabric.on_host("rm later/*");
+        assert_eq!(shell(&fabric.mounts[1], "cat renamed"), "data\n");
+    });
+}
+
 /// As in an upgrade of a program with two names.
 #[test]
 fn all_links_of_a_touched_file_follow_after_a_restart() {

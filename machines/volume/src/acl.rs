@@ -9,6 +9,8 @@ use dunix_wire::files::{ACCESS_ACL, DEFAULT_ACL, Errno};
 const VERSION: [u8; 4] = 2_u32.to_le_bytes();
 const ENTRY_BYTES: usize = 8;
 const NO_ID: u32 = u32::MAX;
+/// The first byte of the entries that have an id.
+const NAMING: [u8; 2] = [Tag::User as u8, Tag::Group as u8];
 
 /// Whom an entry is about, by its number in the kernel's form.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -34,10 +36,17 @@ struct Entry {
 pub fn rename_ids(value: &mut [u8], rename: impl Fn(u32) -> u32) {
     let entries = value.get_mut(VERSION.len()..).unwrap_or_default();
     for [tag, _, _, _, id @ ..] in entries.as_chunks_mut::<ENTRY_BYTES>().0 {
-        if [Tag::User as u8, Tag::Group as u8].contains(tag) {
+        if NAMING.contains(tag) {
             *id = rename(u32::from_le_bytes(*id)).to_le_bytes();
         }
     }
+}
+
+/// Whether the value of an attribute names a user or a group of this number.
+#[must_use]
+pub fn names(value: &[u8], wanted: u32) -> bool {
+    let (entries, _) = value.get(VERSION.len()..).unwrap_or_default().as_chunks::<ENTRY_BYTES>();
+    entries.iter().any(|[tag, _, _, _, id @ ..]| NAMING.contains(tag) && *id == wanted.to_le_bytes())
 }
 
 /// A sound list.

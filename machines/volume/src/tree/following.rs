@@ -187,15 +187,17 @@ impl Tree {
         self.bury(ino)
     }
 
-    /// Has a file's data be read by another of its places in the lower, if the tree has taken away the name by which it was found: what the lower
-    /// puts there is not followed.
+    /// Has a file's data be read by another of its places in the lower, if the tree has removed the name by which it was found: what the lower
+    /// puts there is not followed. Not if it has a name that the tree has given it, which may outlast those places.
     pub(super) fn find_anew(&mut self, ino: Ino) {
         let leads = |place: &Origin| {
             self.entry(place.parent, &place.name).is_some_and(|entry| entry.ino == ino.0)
         };
         let Some(twins) = self.twins.get(&ino.0) else { return };
         let is_lost = self.node(ino).is_ok_and(|node| {
-            node.is_changed && node.content == Content::Lower && !node.origin.iter().any(leads)
+            let names = node.meta.as_ref().map(|meta| meta.attr.nlink.saturating_sub(node.unmet));
+            let places = u32::try_from(twins.iter().filter(|place| leads(place)).count()).ok();
+            node.is_changed && node.content == Content::Lower && names == places
         });
         if is_lost
             && let Some(at) = twins.iter().position(leads)

@@ -119,6 +119,8 @@ for leave in lambda: (os.unlink('d/secret'), os.rmdir('d')), lambda: os.rename('
 log = os.open('log', os.O_WRONLY | os.O_CREAT | os.O_APPEND)
 os.write(log, b'old'), os.rename('log', 'log.1'), open('log', 'w').write('new')
 os.ftruncate(log, 1), os.write(log, b'k'), print(open('log').read(), open('log.1').read())
+own = os.open('own', os.O_WRONLY | os.O_CREAT)
+os.link('own', 'lock'), os.unlink('lock'), os.ftruncate(own, 1)
 open('program', 'r+').write('other')";
     let server = Server::start()?;
     let prepare = "mkdir outside; echo secret > outside/secret; chmod 600 outside/secret

@@ -30,6 +30,7 @@ impl<S: Store> State<S> {
         let shared = self.open.entry(ino).or_insert_with(|| OpenFile {
             file: Arc::clone(&file),
             appending: Arc::default(),
+            path: (!S::IS_STEADY).then(|| self.places.path(ino).ok()).flatten(),
             is_writable,
             opens: 0,
             writers: 0,

@@ -34,19 +34,23 @@ pub(crate) struct Host {
     root: OwnedFd,
     /// It is seen by an idmapped mount, to which all owners that guests cannot be are [`NOBODY`].
     is_mapped: bool,
+    /// A file keeps its time of birth. In an overlay it gets another with its first change.
+    has_births: bool,
 }
 
 /// `/proc/sys/fs/overflowuid` and `overflowgid`.
 const NOBODY: u32 = 65534;
+const OVERLAYFS_SUPER_MAGIC: u64 = 0x794c_7630;
 
 impl Host {
     pub(crate) fn new(root: OwnedFd) -> Host {
-        Host { root, is_mapped: false }
+        let kind = rustix::fs::fstatfs(&root).map(|sizes| sizes.f_type.cast_unsigned());
+        Host { root, is_mapped: false, has_births: kind != Ok(OVERLAYFS_SUPER_MAGIC) }
     }
 
     /// Of an idmapped mount.
     pub(crate) fn mapped(root: OwnedFd) -> Host {
-        Host { root, is_mapped: true }
+        Host { is_mapped: true, ..Host::new(root) }
     }
 
     /// Owner and group of a file for guests.
@@ -124,7 +128,7 @@ impl Store for Host {
         let stat = rustix::fs::statx(file, "", AtFlags::EMPTY_PATH, wanted).map_err(errno)?;
         let id = (rustix::fs::makedev(stat.stx_dev_major, stat.stx_dev_minor), stat.stx_ino);
         let kind = kind_of(FileType::from_raw_mode(stat.stx_mode.into())).ok_or(Errno::EIO)?;
-        if stat.stx_mask & StatxFlags::BTIME.bits() == 0 {
+        if !self.has_births || stat.stx_mask & StatxFlags::BTIME.bits() == 0 {
             return Ok((id, kind, 0));
         }
         let whole = stat.stx_btime.tv_sec.cast_unsigned().wrapping_mul(1_000_000_000);
@@ -249,6 +253,10 @@ impl Store for Host {
         let flags = u32::try_from(flags).ok().and_then(XattrFlags::from_bits);
         let flags = flags.ok_or(Errno::EINVAL)?;
         if is_acl(name) {
+            // It was read and is written back: whom that stands for would lose his rights.
+            if acl::names(value, STRANGER) {
+                return Err(Errno::EINVAL);
+            }
             disarm(file)?;
         }
         rustix::fs::setxattr(link(file), name, value, flags).map_err(errno)

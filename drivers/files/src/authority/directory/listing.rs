@@ -98,7 +98,14 @@ impl<S: Store> Ask<'_, S> {
             return Ok(());
         }
         let store = &self.directory.store;
-        let folder = self.directory.folder(ino)?;
+        let folder = match self.directory.folder(ino) {
+            // Another one has its name: what it had last is all that is known.
+            Err(Errno::ESTALE) if let Some(last) = self.directory.state().listings.all.get_mut(&ino) => {
+                last.lease = false;
+                return Ok(());
+            }
+            folder => folder?,
+        };
         if S::IS_STEADY {
             self.directory.state().holders.listed(ino, self.from);
         }

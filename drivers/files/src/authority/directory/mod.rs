@@ -94,6 +94,8 @@ struct OpenFile<F> {
     file: Arc<F>,
     /// Held by who appends, so that he knows where.
     appending: Arc<Mutex<()>>,
+    /// Where it was then, if the store is not steady.
+    path: Option<Vec<u8>>,
     is_writable: bool,
     opens: usize,
     /// Those of them that are not [cached](Access::Cached): of a steady store, the ones that may write.
@@ -231,8 +233,15 @@ impl<S: Store> Directory<S> {
             Ok(_) if ino == Ino::ROOT => Err(Errno::EIO),
             Err(errno @ (Errno::EIO | Errno::EMFILE | Errno::ENFILE | Errno::ENOMEM)) => Err(errno),
             // Somebody else may have put another one there.
-            _ => held.map(Trace::Held).ok_or(Errno::ESTALE),
+            _ => self.where_opened(ino).or(held.map(Trace::Held)).ok_or(Errno::ESTALE),
         }
+    }
+
+    /// Finds an open file by the name that it had then: it may have lost a later one.
+    fn where_opened(&self, ino: Ino) -> Option<Trace<S::File>> {
+        let path = self.state().open.get(&ino)?.path.clone()?;
+        let file = self.store.find(&path).ok().filter(|file| self.is_it(ino, file))?;
+        Some(Trace::Named(Arc::new(file)))
     }
 
     /// Whether a number stands for a file. The store may have given its own number of that to a later one.
