@@ -6,7 +6,7 @@ use crate::{
     packages::{self, PYTHON, Tool},
 };
 use anyhow::{Context, Result};
-use std::{fs, path::Path, process::Command};
+use std::{collections::BTreeSet, fs, path::Path, process::Command};
 
 const RUNNER: &str = include_str!("runner.py");
 /// Modules about the system rather than the language, and how long one run may take in seconds.
@@ -98,18 +98,53 @@ const MODULES: [(&str, u64); 85] = [
     ("test_sched", 240),
 ];
 
+/// The other modules are dealt to so many parts, each of which may take so many seconds.
+const PARTS: usize = 6;
+const PART_SECONDS: u64 = 1800;
+/// Runs modules one after another, each in a process and a folder of its own.
+const IN_TURN: &str = r#"
+status=0
+for module in MODULES; do
+    (mkdir $module && cd $module && RESOURCES=subprocess exec timeout --signal ABRT 600 RUN) || status=1
+done
+exit $status
+"#;
+
 /// Installs the tests of the machine's Python.
 pub(super) fn prepare(folder: &Path) -> Result<Vec<Module>> {
     packages::ensure(&[PYTHON])?;
     let ask = "import sys; print('python%d.%d' % sys.version_info[:2])";
     let answer = interrupt::output(Command::new(PYTHON.program).args(["-c", ask]))?;
     let version = String::from_utf8(answer).context("python3")?.trim().to_owned();
+    let tests = format!("/usr/lib/{version}/test");
     packages::ensure(&[Tool {
-        program: &format!("/usr/lib/{version}/test/test_os.py"),
+        program: &format!("{tests}/test_os.py"),
         package: &format!("lib{version}-testsuite"),
     }])?;
     let module = |(name, seconds)| module(folder, name, &format!("test.{name}"), seconds);
-    MODULES.into_iter().map(module).collect()
+    let mut modules = MODULES.into_iter().map(module).collect::<Result<Vec<_>>>()?;
+    modules.extend(rest(folder, Path::new(&tests))?);
+    Ok(modules)
+}
+
+/// All that are not among [`MODULES`], without their cases that only compute for long.
+fn rest(folder: &Path, tests: &Path) -> Result<Vec<Module>> {
+    let mut names = BTreeSet::new();
+    for entry in fs::read_dir(tests)? {
+        let path = entry?.path();
+        let is_module =
+            path.extension() == Some("py".as_ref()) || path.join("__init__.py").exists();
+        names.extend(path.file_stem().filter(|_| is_module).map(|it| it.display().to_string()));
+    }
+    names.retain(|name| name.starts_with("test_") && MODULES.iter().all(|(it, _)| it != name));
+    let run = IN_TURN.replace("RUN", &command(folder, "test.$module")?);
+    let part = |part| {
+        let names: Vec<&str> = names.iter().skip(part).step_by(PARTS).map(String::as_str).collect();
+        let (name, script) =
+            (format!("test_rest_{}", part + 1), run.replace("MODULES", &names.join(" ")));
+        Module { name, seconds: PART_SECONDS, script, storm: OFTEN }
+    };
+    Ok((0..PARTS).map(part).collect())
 }
 
 /// Installs psutil, whose tests hold what `/proc` tells against what they have just done.
@@ -130,11 +165,15 @@ pub(super) fn prepare_psutil(folder: &Path) -> Result<Vec<Module>> {
     PARTS.into_iter().map(module).collect()
 }
 
-/// Runs the cases of unittest that Python imports by a name.
 fn module(folder: &Path, name: &str, imported: &str, seconds: u64) -> Result<Module> {
+    let script = format!("exec {}", command(folder, imported)?);
+    Ok(Module { name: name.to_owned(), seconds, script, storm: OFTEN })
+}
+
+/// Runs the cases of unittest that Python imports by a name.
+fn command(folder: &Path, imported: &str) -> Result<String> {
     let runner = folder.join("runner.py");
     fs::write(&runner, RUNNER)?;
     let (python, runner) = (PYTHON.program, runner.display());
-    let script = format!("exec {python} -X faulthandler {runner} {imported} \"$RESULTS\" $CASES");
-    Ok(Module { name: name.to_owned(), seconds, script, storm: OFTEN })
+    Ok(format!("{python} -X faulthandler {runner} {imported} \"$RESULTS\" $CASES"))
 }

@@ -2,6 +2,7 @@
 
 usage: runner.py MODULE RESULTS [CASE...]
 
+RESOURCES in the environment names what CPython's tests may use, as regrtest's -u does.
 A line is the verdict (ok, skipped, failed, began), a tab, the case, and for the last two a tab and a reason.
 """
 
@@ -15,7 +16,7 @@ import unittest
 with contextlib.suppress(ImportError):
     from test import support
 
-    support.use_resources = ["cpu", "subprocess", "walltime", "network"]
+    support.use_resources = os.environ.get("RESOURCES", "cpu subprocess walltime network").split()
 
 
 class Result(unittest.TextTestResult):

@@ -10,9 +10,8 @@ use std::{path::Path, process::Command};
 
 /// Its classes for processors, processes, signals, memory, pipes and scheduling.
 const CLASSES: [&str; 6] = ["cpu", "interrupt", "memory", "vm", "pipe", "scheduler"];
-/// They take all memory of the machine, or much of its time from others.
-const LEFT_OUT: [&str; 6] =
-    ["bigheap", "mlockmany", "mmapfork", "oom-pipe", "resources", "watchdog"];
+/// They map all free memory of the machine, fill its disk, and may restart it.
+const LEFT_OUT: [&str; 3] = ["mmapfork", "resources", "watchdog"];
 /// How long a class may take in seconds.
 const SECONDS: u64 = 900;
 
@@ -33,12 +32,17 @@ fn module(class: &str) -> Result<Module> {
     Ok(Module { name: format!("stress-{class}"), seconds: SECONDS, script, storm: OFTEN })
 }
 
-/// Statuses 3 and 4: the machine lacks resources, or what the stressor needs.
+/// Those that take what they get are given little. Statuses 3 and 4: the machine lacks resources, or what the stressor needs.
 const RUN: &str = r#"
 for stressor in ${CASES:-MEMBERS}; do
     printf 'began\t%s\t\n' "$stressor" >> "$RESULTS"
-    timeout --signal KILL 40 stress-ng --verify --"$stressor" 1 --timeout 1 --temp-path "$TMPDIR" \
-        > output 2>&1
+    case $stressor in
+        bigheap | mlockmany | oom-pipe)
+            limit='prlimit --as=1000000000 --nofile=256' more='--pathological --mlockmany-procs 32' ;;
+        *) limit= more= ;;
+    esac
+    $limit timeout --signal KILL 40 stress-ng --verify --"$stressor" 1 $more --timeout 1 \
+        --temp-path "$TMPDIR" > output 2>&1
     case $? in
         0) verdict=ok ;;
         3 | 4) verdict=skipped ;;
