@@ -24,6 +24,9 @@ use std::{fs::File, path::Path};
 const PERMISSIONS: u32 = 0o1777;
 const SET_IDS: u32 = 0o6000;
 const OVERFLOW_UID: u32 = 65534;
+/// File systems of the kernel that a machine may have mounted anywhere, as in a chroot (statfs(2)): proc, sysfs, cgroup, cgroup2, debugfs, tracefs.
+/// They would tell guests what they tell this daemon, such as its memory.
+const KERNELS: [u64; 6] = [0x9fa0, 0x6265_6572, 0x0027_e0eb, 0x6367_7270, 0x6462_6720, 0x7472_6163];
 
 /// What of the lower is shown.
 #[derive(Clone, Debug)]
@@ -125,7 +128,7 @@ impl Lower {
     /// Opens a directory whose names show.
     pub(crate) fn open_directory(&self, path: &[u8]) -> Result<OwnedFd, Errno> {
         let is_hollow = self.config.hollow.iter().any(|hollow| hollow.as_bytes() == path);
-        if is_hollow { Err(Errno::EACCES) } else { self.open_at(path, OFlags::DIRECTORY) }
+        if is_hollow { Err(Errno::EACCES) } else { self.open_content(path, OFlags::DIRECTORY) }
     }
 
     /// What a name of such a directory shows.
@@ -202,7 +205,14 @@ impl Lower {
         if path.is_empty() {
             return Err(Errno::EIO);
         }
-        self.open_at(path, OFlags::NONBLOCK).map(File::from)
+        self.open_content(path, OFlags::NONBLOCK).map(File::from)
+    }
+
+    /// Opens names or data, unless they are the [kernel's](KERNELS).
+    fn open_content(&self, path: &[u8], flags: OFlags) -> Result<OwnedFd, Errno> {
+        let opened = self.open_at(path, flags)?;
+        let kind = rustix::fs::fstatfs(&opened).map(|sizes| sizes.f_type.cast_unsigned());
+        if kind.is_ok_and(|kind| KERNELS.contains(&kind)) { Err(Errno::EACCES) } else { Ok(opened) }
     }
 
     fn open_at(&self, path: &[u8], flags: OFlags) -> Result<OwnedFd, Errno> {
@@ -284,6 +294,15 @@ mod tests {
             lower.list(b"closed")
         });
         assert_eq!(unprivileged.join().unwrap(), Ok(Vec::new()));
+    }
+
+    #[test]
+    fn nothing_of_the_kernel_is_shown() {
+        let config = LowerConfig { hollow: Vec::new(), ..LowerConfig::default() };
+        let lower = Lower::open_root(Path::new("/"), config).unwrap();
+        assert_eq!(lower.list(b"proc"), Ok(Vec::new()));
+        let memory = format!("proc/{}/mem", std::process::id());
+        assert_eq!(lower.open(memory.as_bytes()).err(), Some(Errno::EACCES));
     }
 
     /// Who cannot tell root from somebody else shows no bit that makes somebody root.

@@ -9,7 +9,7 @@
 //! What is used is counted anew then. Invariant: a volume without quotas is not weighed.
 
 use super::{Again, Effort, Outcome, Serve, data::COPY_BYTES_MAX};
-use crate::{held::changes, lock};
+use crate::{held::changes, lock, mapped::is_written_back};
 use dunix_ids::{Ino, NodeId};
 use dunix_volume::{Ledger, Weight, ledger::Amounts};
 use dunix_wire::{
@@ -194,7 +194,7 @@ impl Quotas {
             _ => Errno::EDQUOT,
         };
         let part = Part::of(request, payload);
-        let Some((user, more)) = self.growth(request, part) else { return Ok(()) };
+        let Some((user, more)) = self.growth(from, request, part) else { return Ok(()) };
         let has_room = |ledger: &Ledger| ledger.admits(user, more) && !ledger.is_exceeded(user);
         let fits = {
             let ledger = &mut self.lock().ledger;
@@ -203,15 +203,26 @@ impl Quotas {
             }
             has_room(ledger)
         };
-        if fits || more.bytes == 0 && part.is_some_and(|part| self.is_data(from, part)) {
-            Ok(())
-        } else {
-            Err(refusal)
+        // A store that knows no holes calls them data.
+        let replaces = |part: Part| {
+            (more.bytes == 0 || self.shows_holes(from, part.ino)) && self.is_data(from, part)
+        };
+        if fits || part.is_some_and(replaces) {
+            return Ok(());
         }
+        if is_written_back(request) {
+            tracing::warn!(user, "what a mapping has stored is beyond a quota, and is lost");
+        }
+        Err(refusal)
     }
 
     /// Whose files may take more, and how much as far as that can be told ahead.
-    fn growth(&self, request: &FileRequest, part: Option<Part>) -> Option<(u32, Amount)> {
+    fn growth(
+        &self,
+        from: NodeId,
+        request: &FileRequest,
+        part: Option<Part>,
+    ) -> Option<(u32, Amount)> {
         match (part, request) {
             (Some(Part { ino, offset, bytes }), _) => {
                 let weight = self.store.weigh(ino)?;
@@ -220,6 +231,12 @@ impl Quotas {
             (None, FileRequest::Link { ino, .. } | FileRequest::Setxattr { ino, .. }) => {
                 Some((self.store.weigh(*ino)?.owner, Amount::default()))
             }
+            // A folder grows by its names, and may never shrink.
+            (None, FileRequest::Rename { new_parent, new_name, .. })
+                if self.store.look_up(from, *new_parent, new_name).is_none() =>
+            {
+                Some((self.store.weigh(*new_parent)?.owner, Amount::default()))
+            }
             _ => Some((request.maker()?.uid, Amount { bytes: 0, files: 1 })),
         }
     }
@@ -227,9 +244,21 @@ impl Quotas {
     /// Whether the store says that a part has no hole.
     fn is_data(&self, from: NodeId, Part { ino, offset, bytes }: Part) -> bool {
         let Some(offset) = offset else { return false };
+        self.next_hole(from, ino, offset).is_some_and(|hole| hole >= offset.saturating_add(bytes))
+    }
+
+    /// Whether it tells of any hole in a file.
+    fn shows_holes(&self, from: NodeId, ino: Ino) -> bool {
+        let (hole, weight) = (self.next_hole(from, ino, 0), self.store.weigh(ino));
+        hole.zip(weight).is_some_and(|(hole, weight)| hole < weight.size)
+    }
+
+    fn next_hole(&self, from: NodeId, ino: Ino, offset: u64) -> Option<u64> {
         let seek = FileRequest::Lseek { ino, offset, hole: true };
-        let found = self.store.answer(from, &seek, &[], Effort::Any).map(|it| it.answer.result);
-        matches!(found, Ok(Ok(FileReply::Offset(hole))) if hole >= offset.saturating_add(bytes))
+        match self.store.answer(from, &seek, &[], Effort::Any).ok()?.answer.result {
+            Ok(FileReply::Offset(hole)) => Some(hole),
+            _ => None,
+        }
     }
 
     /// Has a request answered whatever it takes, and counts that.

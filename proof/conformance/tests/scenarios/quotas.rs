@@ -7,6 +7,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("users_have_quotas", users_have_quotas),
     Scenario::new("room_that_is_taken_ahead_counts_once", room_that_is_taken_ahead_counts_once),
     Scenario::new("a_volume_keeps_its_quota", a_volume_keeps_its_quota),
+    Scenario::new("no_name_gets_round_a_quota", no_name_gets_round_a_quota),
 ];
 
 /// Whom no other scenario knows.
@@ -54,6 +55,41 @@ fn users_have_quotas(lab: &Lab) -> Verdict {
         set(&["--size", "none", "--files", "none"])?;
         expect(&listed(lab)?, "")?;
     }
+    volume.remove()
+}
+
+/// Neither one that is too deep to be found, nor one that only moves. What a file with holes has can be written over all the same.
+fn no_name_gets_round_a_quota(lab: &Lab) -> Verdict {
+    const PROGRAM: &str = r#"
+import errno, os, sys
+def outcome(act, *arguments, **more):
+    try: act(*arguments, **more)
+    except OSError as error: return errno.errorcode[error.errno]
+os.chdir(sys.argv[1]), os.setuid(4343)
+deep, long = os.open(".", os.O_RDONLY), "n" * 250
+for _ in range(16): os.mkdir(long, dir_fd=deep); deep = os.open(long, os.O_RDONLY, dir_fd=deep)
+sparse = os.open("sparse", os.O_CREAT | os.O_RDWR)
+os.write(sparse, bytes(1 << 20)), os.ftruncate(sparse, 2 << 20), os.fsync(sparse)
+print(outcome(os.mknod, long, dir_fd=deep), outcome(os.rename, "sparse", long, dst_dir_fd=deep))
+rest = os.open("rest", os.O_CREAT | os.O_RDWR)
+while not outcome(os.write, rest, bytes(1 << 16)): pass
+print(outcome(os.pwrite, sparse, bytes(1 << 20), 0), outcome(os.pwrite, sparse, bytes(1 << 20), 1 << 20))"#;
+    let volume = Mounted::new(lab, "round", &["--node", "n1", "--size", "32M"])?;
+    let set = |size| done(lab, &["quota", USER, "--volume", "round", "--size", size]);
+    let run = |words: &[&str]| {
+        let found =
+            lab.dunix(&[&["run", "--node", "n2", "--"], words, &[&volume.path]].concat())?;
+        Ok::<_, String>(found.stdout + &found.stderr)
+    };
+    set("4M")?;
+    run(&["chown", USER])?;
+    expect(
+        &run(&["/usr/bin/python3", "-c", PROGRAM])?,
+        "ENAMETOOLONG ENAMETOOLONG\nNone EDQUOT\n",
+    )?;
+    set("1M")?;
+    let moves = "cd $0; mv rest new 2>/dev/null; echo $?; python3 -c 'import os; os.rename(\"rest\", \"sparse\")'; echo $?";
+    expect(&run(&["sh", "-c", moves])?, "1\n0\n")?;
     volume.remove()
 }
 

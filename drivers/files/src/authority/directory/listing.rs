@@ -100,7 +100,9 @@ impl<S: Store> Ask<'_, S> {
         let store = &self.directory.store;
         let folder = match self.directory.folder(ino) {
             // Another one has its name: what it had last is all that is known.
-            Err(Errno::ESTALE) if let Some(last) = self.directory.state().listings.all.get_mut(&ino) => {
+            Err(Errno::ESTALE)
+                if let Some(last) = self.directory.state().listings.all.get_mut(&ino) =>
+            {
                 last.lease = false;
                 return Ok(());
             }

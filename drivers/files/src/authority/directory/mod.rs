@@ -42,6 +42,7 @@ use dunix_wire::files::{
     Engine, Errno, FileReply, FileRequest, Heritage, Kind, Once, OwnFile, PAYLOAD_BYTES_MAX,
     Recall, Reclaim, SetAttr, SetTime, Sighting, Whereabouts,
 };
+use dunix_wire::mounts::PATH_BYTES_MAX;
 use listing::Listings;
 use nameless::Nameless;
 use std::{
@@ -254,6 +255,15 @@ impl<S: Store> Directory<S> {
         let ((device, number), _) = self.store.identity(file).ok()?;
         // Subvolumes of one file system have the same numbers.
         Some(Weight::of(number ^ device.reverse_bits(), &self.store.attr(file).ok()?))
+    }
+
+    /// Finds a directory to change a name in it. A file whose path is too long could not be found, and so not weighed.
+    fn folder_of(&self, (dir, name): (Ino, &[u8])) -> Result<S::File, Errno> {
+        let above = self.state().places.path(dir).map_or(0, |path| path.len());
+        if above + 1 + name.len() > PATH_BYTES_MAX {
+            return Err(Errno::ENAMETOOLONG);
+        }
+        self.folder(dir)
     }
 
     /// Finds a directory to use names in it.
