@@ -17,6 +17,7 @@ use crate::remote::{Dismissal, IpcUse, RemoteTable};
 use dunix_guest_abi::doorbell::RecordFdList;
 use dunix_ids::{NodeId, Pid};
 use dunix_keeper::protocol::{self, Resolved, SetUpFailure, SetUpStep, SpawnFds, SpawnSpec};
+use dunix_limits::shares::is_fair;
 use dunix_linux::Errno;
 use dunix_migration::Input;
 use dunix_proc_table::HostTarget;
@@ -27,7 +28,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// Most launches in flight; further ones are refused with `EAGAIN`.
+/// Most launches in flight, of which no user has more than his share: one may wait for a file system of his. Further ones are refused with `EAGAIN`.
 const LAUNCHES_MAX: usize = 256;
 
 /// What to start, in full.
@@ -61,6 +62,8 @@ pub(crate) enum Origin {
 /// A launch in flight.
 pub(crate) struct Launching {
     pid: Pid,
+    /// The real one.
+    user: u32,
     origin: Option<Origin>,
     remote: Option<RemoteTable>,
     exec_fn: Option<Vec<u8>>,
@@ -140,6 +143,7 @@ impl Node {
         } = launch;
         let launching = Launching {
             pid,
+            user: spec.uids[0],
             origin: Some(origin),
             remote: Some(remote),
             exec_fn,
@@ -368,7 +372,9 @@ impl State {
         } else if self.is_shutting_down {
             Some(LaunchError::ShuttingDown)
         } else {
-            (self.launches.len() >= LAUNCHES_MAX).then_some(LaunchError::TooMany)
+            let his = self.launches.values().filter(|other| other.user == launching.user).count();
+            let has_room = is_fair(launching.user, his + 1, self.launches.len() + 1, LAUNCHES_MAX);
+            (!has_room).then_some(LaunchError::TooMany)
         };
         if let Some(refusal) = refusal {
             return Err(refusal);

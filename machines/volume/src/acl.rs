@@ -46,7 +46,9 @@ pub fn rename_ids(value: &mut [u8], rename: impl Fn(u32) -> u32) {
 #[must_use]
 pub fn names(value: &[u8], wanted: u32) -> bool {
     let (entries, _) = value.get(VERSION.len()..).unwrap_or_default().as_chunks::<ENTRY_BYTES>();
-    entries.iter().any(|[tag, _, _, _, id @ ..]| NAMING.contains(tag) && *id == wanted.to_le_bytes())
+    entries
+        .iter()
+        .any(|[tag, _, _, _, id @ ..]| NAMING.contains(tag) && *id == wanted.to_le_bytes())
 }
 
 /// A sound list.

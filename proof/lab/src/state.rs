@@ -172,6 +172,8 @@ impl State {
         // Where nobody gets at it before it has its mode.
         let fresh = run.join("door.new");
         let listener = UnixListener::bind(&fresh)?;
+        // Their last close would be the daemon's, and could take as long as their sender likes.
+        dunix_linux::socket_options::refuse_descriptors(std::os::fd::AsFd::as_fd(&listener));
         chown(&fresh, None, Some(group))?;
         fs::set_permissions(&fresh, fs::Permissions::from_mode(0o660))?;
         fs::set_permissions(RUN_DIRECTORY, fs::Permissions::from_mode(0o755))?;

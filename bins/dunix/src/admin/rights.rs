@@ -2,10 +2,10 @@
 
 use super::{AdminBackend, ImagePart, Running, server::CONNECTIONS_MAX};
 use dunix_admin_api::{
-    AbsentNode, AdminError, CheckpointOutcome, CheckpointRequest, ErrorKind, Event, Explanation,
-    KillTarget, LimitInfo, LimitRequest, LogPart, MoveOutcome, MoveRequest, NodeInfo, ProcessInfo,
-    QuotaInfo, QuotaRequest, RestoreRequest, RunRequest, User, VolumeInfo, VolumeRequest,
-    VolumeSource,
+    AbsentNode, AdminError, CheckpointOutcome, CheckpointRequest, ErrorKind, Event, EventKind,
+    Explanation, KillTarget, LimitInfo, LimitRequest, LogPart, MoveOutcome, MoveRequest, NodeInfo,
+    ProcessInfo, QuotaInfo, QuotaRequest, RestoreRequest, RunRequest, User, VolumeInfo,
+    VolumeRequest, VolumeSource,
 };
 use dunix_ids::{NodeId, Pid};
 use dunix_limits::shares::Shares;
@@ -18,19 +18,42 @@ use tokio::sync::{mpsc, oneshot};
 /// How many connections each user has.
 pub(super) type Connections = Arc<Mutex<Shares<CONNECTIONS_MAX>>>;
 
+/// For so many connections counts one that has events: as many of those may wait for it.
+const EVENTS_WEIGHT: usize = 32;
+
+/// A part of a user's share of connections, until it is dropped.
+struct Share {
+    uid: u32,
+    amount: usize,
+    connections: Connections,
+}
+
+impl Share {
+    fn take(connections: &Connections, uid: u32, amount: usize) -> Result<Share, AdminError> {
+        let mut shares = connections.lock().unwrap_or_else(PoisonError::into_inner);
+        if !shares.has_room(uid, amount) {
+            let message = format!("user {uid} has too many connections to this node");
+            return Err(AdminError::new(ErrorKind::Limit, message));
+        }
+        shares.take(uid, amount);
+        Ok(Share { uid, amount, connections: Arc::clone(connections) })
+    }
+}
+
+impl Drop for Share {
+    fn drop(&mut self) {
+        let mut shares = self.connections.lock().unwrap_or_else(PoisonError::into_inner);
+        shares.give_back(self.uid, self.amount);
+    }
+}
+
 /// A node's backend for one connection of a user.
 pub(super) struct ForUser<B> {
     backend: Arc<B>,
     uid: u32,
     /// Whose his programs are, if he is on the machine.
     runs_as: Option<User>,
-    connections: Connections,
-}
-
-impl<B> Drop for ForUser<B> {
-    fn drop(&mut self) {
-        self.connections.lock().unwrap_or_else(PoisonError::into_inner).give_back(self.uid, 1);
-    }
+    share: Share,
 }
 
 impl<B: AdminBackend> ForUser<B> {
@@ -51,13 +74,7 @@ impl<B: AdminBackend> ForUser<B> {
         uid: u32,
         connections: &Connections,
     ) -> Result<ForUser<B>, AdminError> {
-        let mut shares = connections.lock().unwrap_or_else(PoisonError::into_inner);
-        if !shares.has_room(uid, 1) {
-            let message = format!("user {uid} has too many connections to this node");
-            return Err(AdminError::new(ErrorKind::Limit, message));
-        }
-        shares.take(uid, 1);
-        Ok(ForUser { backend, uid, runs_as: None, connections: Arc::clone(connections) })
+        Ok(ForUser { backend, uid, runs_as: None, share: Share::take(connections, uid, 1)? })
     }
 
     /// What is known of a process that the user may act on.
@@ -70,6 +87,14 @@ impl<B: AdminBackend> ForUser<B> {
         let message = format!("process {pid} is user {owner}'s, and you are user {}", self.uid);
         Err(AdminError::new(ErrorKind::Denied, message))
     }
+}
+
+/// An event as anybody may hear it. The details of a refusal name a process's mappings and files.
+fn public(mut event: Event) -> Event {
+    if let EventKind::MoveRefused { message, .. } = &mut event.kind {
+        message.truncate(message.find(':').unwrap_or(message.len()));
+    }
+    event
 }
 
 /// What is said to who asks for more.
@@ -101,7 +126,20 @@ impl<B: AdminBackend> AdminBackend for ForUser<B> {
     }
 
     async fn events(&self) -> Result<mpsc::Receiver<Event>, AdminError> {
-        self.backend.events().await
+        if self.uid == 0 {
+            return self.backend.events().await;
+        }
+        let share = Share::take(&self.share.connections, self.uid, EVENTS_WEIGHT)?;
+        let (mut all, (sender, his)) = (self.backend.events().await?, mpsc::channel(1));
+        tokio::spawn(async move {
+            while let Some(event) = tokio::select! {
+                event = all.recv() => event,
+                () = sender.closed() => None,
+            } && sender.send(public(event)).await.is_ok()
+            {}
+            drop(share);
+        });
+        Ok(his)
     }
 
     async fn metrics(&self, node: Option<&str>) -> Result<String, AdminError> {

@@ -36,13 +36,15 @@ use rustix::pipe::{PipeFlags, pipe_with};
 use rustix::termios::{Winsize, tcsetwinsize};
 use serde_bytes::ByteBuf;
 use std::{os::fd::OwnedFd, sync::Arc};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 /// The signals that the backend itself sends.
 const SIGHUP: u8 = 1;
 const SIGCONT: u8 = 18;
 /// SIGHUP, SIGINT, SIGQUIT and SIGTSTP, which a terminal sends to a job whoever's that has become.
 const OF_TERMINALS: [u8; 4] = [SIGHUP, 2, 3, 20];
+/// So many signals of one run are on their way at most; further ones are dropped, as a kernel merges those that wait.
+const SIGNALS_MAX: usize = 64;
 
 /// How long a run waits for volumes to follow this machine, which may have a file system that hangs.
 const CAUGHT_UP_WITHIN: std::time::Duration = std::time::Duration::from_secs(5);
@@ -216,6 +218,7 @@ impl Backend {
                 terminal,
                 terminals: self.terminals.clone(),
                 processes: self.processes.clone(),
+                signals: Arc::new(Semaphore::new(SIGNALS_MAX)),
                 runtime: tokio::runtime::Handle::current(),
             }),
             stops,
@@ -303,11 +306,12 @@ struct Control {
     terminal: Option<Terminal>,
     terminals: Arc<NodeTerminals>,
     processes: Processes,
+    signals: Arc<Semaphore>,
     runtime: tokio::runtime::Handle,
 }
 
-impl RunControl for Control {
-    fn signal(&self, signal: u8) {
+impl Control {
+    fn send(&self, signal: u8, place: Option<OwnedSemaphorePermit>) {
         let (processes, root) = (self.processes.clone(), self.pid);
         let uid = if OF_TERMINALS.contains(&signal) { 0 } else { self.uid };
         self.runtime.spawn(async move {
@@ -315,7 +319,16 @@ impl RunControl for Control {
             let _ = processes
                 .signal_as((uid, Some(root)), dunix_processes::KillTarget::Group(root), signal)
                 .await;
+            drop(place);
         });
+    }
+}
+
+impl RunControl for Control {
+    fn signal(&self, signal: u8) {
+        if let Ok(place) = self.signals.clone().try_acquire_owned() {
+            self.send(signal, Some(place));
+        }
     }
 
     fn resize(&self, size: TerminalSize) {
@@ -332,8 +345,8 @@ impl RunControl for Control {
     }
 
     fn hang_up(&self) {
-        self.signal(SIGHUP);
-        self.signal(SIGCONT);
+        self.send(SIGHUP, None);
+        self.send(SIGCONT, None);
     }
 }
 

@@ -20,7 +20,7 @@ use dunix_wire::processes::processor::Baseline;
 use dunix_wire::processes::{self as wire, ProcessSummary, RunState};
 use tokio::sync::broadcast::{self, error::RecvError};
 
-/// Most arguments of a process in a list.
+/// Most arguments of a process in a list or an event.
 const ARGUMENTS_MAX: usize = 64;
 /// And most bytes of them together: so a frame holds the longest list.
 const ARGUMENT_BYTES_MAX: usize = 3 << 10;
@@ -76,13 +76,7 @@ impl ThisNode {
     }
 
     fn info(&self, summary: ProcessSummary) -> ProcessInfo {
-        let mut args = summary.arguments;
-        args.truncate(ARGUMENTS_MAX);
-        let mut room = ARGUMENT_BYTES_MAX;
-        for argument in &mut args {
-            argument.truncate(argument.floor_char_boundary(room));
-            room -= argument.len();
-        }
+        let args = shortened(&summary.arguments);
         ProcessInfo {
             pid: summary.pid,
             ppid: Pid::new(summary.ppid).unwrap_or(Pid::INIT),
@@ -217,7 +211,7 @@ impl Events {
         let kind = match self.source.recv().await {
             Ok(ProcessEvent::Started { pid, parent }) => EventKind::Started { pid, ppid: parent },
             Ok(ProcessEvent::Executed { pid, arguments, reason }) => {
-                EventKind::Executed { pid, args: arguments, reason }
+                EventKind::Executed { pid, args: shortened(&arguments), reason }
             }
             Ok(ProcessEvent::Exited { pid, status }) => {
                 EventKind::Exited { pid, status: exit_status(status) }
@@ -233,6 +227,17 @@ impl Events {
         };
         Some(Event { at_unix_ms: unix_ms(), node: self.node, kind })
     }
+}
+
+/// What lists and events have of a program's arguments; the rest takes no memory.
+fn shortened(arguments: &[String]) -> Vec<String> {
+    let mut room = ARGUMENT_BYTES_MAX;
+    let cut = |argument: &String| {
+        let kept = &argument[..argument.floor_char_boundary(room)];
+        room -= kept.len();
+        kept.to_owned()
+    };
+    arguments.iter().take(ARGUMENTS_MAX).map(cut).collect()
 }
 
 /// Milliseconds since 1970.

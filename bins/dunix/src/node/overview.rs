@@ -26,8 +26,9 @@ use std::{
     time::{Duration, Instant},
 };
 use tokio::{
-    sync::{mpsc, watch},
+    sync::{Semaphore, mpsc, watch},
     task::JoinSet,
+    time::timeout,
 };
 
 /// How long a peer may take to answer; one that does not is left out.
@@ -36,6 +37,9 @@ const CALL_DEADLINE: Duration = Duration::from_secs(2);
 const TERMINALS_DEADLINE: Duration = Duration::from_secs(1);
 /// So many nodes are asked at a time: more answers would wait for each other, and count as long round trips.
 const ASKED_AT_ONCE: usize = 64;
+/// So many lists, and so many explanations, are made at a time. Others wait for so long, and then get no answer: their askers may have gone.
+const MADE_AT_ONCE: usize = 4;
+const TURN_WITHIN: Duration = Duration::from_secs(10);
 /// Greatest bytes of one encoded event.
 const EVENT_BYTES_MAX: usize = 64 << 10;
 /// Events that wait for a slow client before some are dropped (and counted).
@@ -77,6 +81,8 @@ pub(super) struct Overview {
     is_introduced: watch::Sender<bool>,
     /// The latest life of each member that has been a peer, as it is listed once it has gone; 0 for a time until then.
     lives: Arc<Mutex<BTreeMap<u32, AbsentNode>>>,
+    lists: Arc<Semaphore>,
+    explanations: Arc<Semaphore>,
 }
 
 type Names = BTreeMap<NodeId, String>;
@@ -90,8 +96,18 @@ impl Overview {
         table: Processes,
     ) -> Overview {
         let (me, (peers, is_introduced, lives)) = (mesh.node(), Default::default());
-        let overview =
-            Overview { mesh: mesh.clone(), me, local, table, peers, is_introduced, lives };
+        let [lists, explanations] = [(); 2].map(|()| Arc::new(Semaphore::new(MADE_AT_ONCE)));
+        let overview = Overview {
+            mesh: mesh.clone(),
+            me,
+            local,
+            table,
+            peers,
+            is_introduced,
+            lives,
+            lists,
+            explanations,
+        };
         mesh.register(Topic::Administration, Arc::new(overview.clone()));
         tokio::spawn(overview.clone().introduce(nodes));
         overview
@@ -390,10 +406,23 @@ impl Handler for Overview {
     fn handle_call(&self, _from: NodeId, body: Bytes, reply: Responder) -> Result<(), Malformed> {
         let call = dunix_wire::decode::<PeerCall>(&body)?;
         let (overview, table) = (self.clone(), self.table.clone());
-        // Lists read /proc, which takes its time.
-        let answering = tokio::task::spawn_blocking(move || overview.answer(&call));
+        let turns = match call {
+            PeerCall::Processes { .. } => Some(self.lists.clone()),
+            PeerCall::Explain(_) => Some(self.explanations.clone()),
+            _ => None,
+        };
         tokio::spawn(async move {
+            let turn = match turns {
+                Some(turns) => match timeout(TURN_WITHIN, turns.acquire_owned()).await {
+                    Ok(turn) => turn.ok(),
+                    Err(_) => return,
+                },
+                None => None,
+            };
+            // Lists read /proc, which takes its time.
+            let answering = tokio::task::spawn_blocking(move || overview.answer(&call));
             let Ok(mut answer) = answering.await else { return };
+            drop(turn);
             name_terminals(&table, &mut answer).await;
             reply.send(dunix_wire::encode(&answer));
         });

@@ -102,6 +102,21 @@ with socket.socket(socket.AF_UNIX) as door:
     lab.end();
 }
 
+/// Whoever closes one last may wait as long as its sender likes (socket(7), `SO_LINGER`).
+#[test]
+fn the_door_takes_descriptors_no_more_than_the_socket_inside() {
+    let Some(lab) = start("descriptors") else { return };
+    let script = r#"sends='import socket, sys
+(client := socket.socket(socket.AF_UNIX)).connect(sys.argv[1])
+try: print(socket.send_fds(client, [b"x"], [0]))
+except PermissionError: print("refused")'
+python3 -c "$sends" /run/dunix/$DUNIX_FABRIC.sock; dunix run python3 -c "$sends" /dev/dunix"#;
+    let said = lab.script(ALICE, script, b"");
+    // Before Linux 6.16 none can be refused.
+    assert!(["refused\nrefused\n", "1\n1\n"].contains(&&*said), "{said}");
+    lab.end();
+}
+
 /// kill(2) would not let her; what a terminal sends reaches it.
 #[test]
 fn her_run_signals_no_program_that_has_become_root() {

@@ -1,5 +1,5 @@
 """A user takes all that his daemon gives him, or has it wait; others go on."""
-import ctypes, os, resource, select, signal, socket, struct, sys, threading, time
+import ctypes, os, resource, select, signal, socket, struct, subprocess, sys, threading, time
 from nodes import IS_FABRIC, SHIM, USER, away, become, outcome, ring
 
 OP_FORK_PREPARE, OP_THREAD_PREPARE, OP_GETPPID, OP_PASS = 1, 4, 12, 36
@@ -45,6 +45,16 @@ def connections():
         (client := connect()).settimeout(8), client.send(b'GET /metrics HTTP/1.0\r\n\r\n')
         assert client.recv(4) == b'HTTP'
     if IS_FABRIC: beside(take, use)
+
+def subscriptions():
+    """Events wait for who does not read them, so he has few of those."""
+    if not IS_FABRIC: return
+    PROGRAM = '/proc/self/fd/%d' % os.dup2(os.open(os.environ['DUNIX'], os.O_RDONLY), 99)
+    become()
+    listeners = [subprocess.Popen(['dunix', 'events'], executable=PROGRAM, pass_fds=[99], stdout=subprocess.DEVNULL, stderr=subprocess.PIPE) for _ in range(17)]
+    refused, _, _ = select.select([it.stderr for it in listeners], [], [], 30)
+    assert b'too many connections' in refused[0].read()
+    for it in listeners: it.kill(), it.wait()
 
 def lingering():
     """socket(7): who closes it last waits."""

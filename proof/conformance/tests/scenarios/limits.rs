@@ -19,6 +19,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("no_user_takes_all_threads", |_| greedy("threads")),
     Scenario::new("no_user_takes_all_pidfds", |_| greedy("pidfds")),
     Scenario::new("no_user_takes_all_connections", |_| greedy("connections")),
+    Scenario::new("no_user_has_many_subscriptions", |_| greedy("subscriptions")),
     Scenario::new("nothing_lingers_in_a_pidfd", |_| greedy("lingering")),
     Scenario::new("tokens_are_not_read", |lab| same_here(lab, GREEDY, "tokens")),
 ];
