@@ -145,11 +145,7 @@ pub(crate) fn stored(node: &NodeConfig, store: &str) -> Result<PathBuf, LabError
         )));
     }
     make_private(&directory).map_err(LabError::state(&directory))?;
-    let found = fs::symlink_metadata(&directory).map_err(LabError::state(&directory))?;
-    if !found.is_dir() || found.uid() != 0 || found.mode() & 0o077 != 0 {
-        // Programs would see it as they see all else of the machine.
-        return Err(LabError::Config(format!("{shown} has to be a folder of root's, of mode 700")));
-    }
+    check_private(&directory)?;
     part(node, &directory, TREE)?;
     if last.as_ref() != Some(&directory) {
         let note = || {
@@ -163,6 +159,16 @@ pub(crate) fn stored(node: &NodeConfig, store: &str) -> Result<PathBuf, LabError
     Ok(directory)
 }
 
+/// Refuses a directory that programs would see as they see all else of the machine.
+fn check_private(directory: &Path) -> Result<(), LabError> {
+    let found = fs::symlink_metadata(directory).map_err(LabError::state(directory))?;
+    if found.is_dir() && found.uid() == 0 && found.mode() & 0o077 == 0 {
+        return Ok(());
+    }
+    let shown = directory.display();
+    Err(LabError::Config(format!("{shown} has to be a folder of root's, of mode 700")))
+}
+
 /// Opens a path without symbolic links: who can write above a store on any machine is not to lead this one's root elsewhere.
 pub(crate) fn open_plainly(path: &Path, flags: OFlags) -> io::Result<fs::File> {
     let mode = if flags.contains(OFlags::CREATE) { Mode::RUSR | Mode::WUSR } else { Mode::empty() };
@@ -173,7 +179,10 @@ pub(crate) fn open_plainly(path: &Path, flags: OFlags) -> io::Result<fs::File> {
 /// That of a fabric on this machine, [plainly](open_plainly).
 fn own_directory(node: &NodeConfig) -> Result<PathBuf, LabError> {
     let own = files_directory(&node.fabric);
-    make_private(&own).and_then(|()| own.canonicalize()).map_err(LabError::state(&own))
+    let found = make_private(&own).and_then(|()| own.canonicalize());
+    let found = found.map_err(LabError::state(&own))?;
+    // It may be a link to another disk.
+    check_private(&found).map(|()| found)
 }
 
 fn part(node: &NodeConfig, directory: &Path, name: &str) -> Result<PathBuf, LabError> {

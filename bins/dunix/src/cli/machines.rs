@@ -2,7 +2,6 @@
 
 use clap::{Args, builder::RangedI64ValueParser};
 use dunix_ids::NodeId;
-use dunix_transport::invitation::Token;
 use dunix_wire::processes::processor::Baseline;
 use ipnet::IpNet;
 use std::{net::IpAddr, path::PathBuf};
@@ -188,13 +187,13 @@ pub struct DrainArgs {
 
 /// Let one more machine join a fabric, without carrying a file to it
 ///
-/// Prints the command to run there, and waits for it. The token in it is good for one machine and a few minutes. That
+/// Prints the command to run there and the token that it asks for, and waits. The token is good for one machine and a few minutes. That
 /// machine makes its own key, which never leaves it; this one certifies it with the authority's, which is in ca.json and never
 /// leaves this one: so run this where `dunix init` was, as whoever keeps that file.
 #[derive(Debug, Args)]
 #[command(after_long_help = "\
 Examples:
-  dunix invite --dir keys                     prints: dunix join 192.0.2.1:4748 5f0c...
+  dunix invite --dir keys                     prints: dunix join 192.0.2.1:4748, and a token
   dunix invite --dir keys --minutes 60 --address 198.51.100.7")]
 pub struct InviteArgs {
     /// The directory with the fabric's ca.json
@@ -213,19 +212,18 @@ pub struct InviteArgs {
 
 /// Let this machine join a fabric by an invitation
 ///
-/// Writes the node's file and starts it as `dunix node` does, which starts it later on.
+/// Reads the token from standard input: arguments show to all users of a machine. Writes the node's file and starts it as
+/// `dunix node` does, which starts it later on.
 #[derive(Debug, Args)]
 #[command(after_long_help = "\
 Examples:
-  dunix join 192.0.2.1:4748 5f0c...           as dunix invite has printed it
-  dunix join 192.0.2.1:4748 5f0c... --interface eth0    the fabric's machines are on one link")]
+  dunix join 192.0.2.1:4748                   as dunix invite has printed it; asks for the token
+  dunix join 192.0.2.1:4748 < token           in a script
+  dunix join 192.0.2.1:4748 --interface eth0  the fabric's machines are on one link")]
 pub struct JoinArgs {
     /// Where `dunix invite` waits
     #[arg(value_name = "ADDRESS[:PORT]")]
     pub host: String,
-    /// The token that it has printed
-    #[arg(value_name = "TOKEN")]
-    pub token: Token,
     /// Directory for the node's file
     #[arg(long, value_name = "DIR", default_value = ".")]
     pub dir: PathBuf,

@@ -2,14 +2,14 @@
 
 use super::{EXIT_DUNIX, EXIT_FAILED, init, node, runtime};
 use crate::cli::{InviteArgs, JoinArgs, NodePlaceArgs};
-use dunix_lab::{LabError, NodeConfig};
+use dunix_lab::{LabError, NodeConfig, Root};
 use dunix_transport::{
     MeshError,
-    invitation::{Invitation, accept},
+    invitation::{Invitation, Token, accept},
     keys,
 };
 use rustix::fs::{Access, access};
-use std::io::Write;
+use std::io::{BufRead, IsTerminal, Read, Write};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::os::unix::fs::DirBuilderExt;
 use std::process::ExitCode;
@@ -38,8 +38,8 @@ fn wait_for_guest(args: &InviteArgs) -> Result<(), LabError> {
         let place = args.address.unwrap_or_else(own_address);
         let place = SocketAddr::new(place, port);
         let minutes = args.minutes;
-        say!("one machine may join fabric {fabric} within {minutes} minutes, by:");
-        let shown = writeln!(std::io::stdout(), "dunix join {place} {}", invitation.token());
+        say!("one machine may join fabric {fabric} within {minutes} minutes, by this command and token:");
+        let shown = writeln!(std::io::stdout(), "dunix join {place}\n{}", invitation.token());
         shown.map_err(|source| step("print the token", source))?;
         let mut name = String::new();
         let accepted = invitation.accepted(|public_key| {
@@ -90,11 +90,15 @@ fn get_file(args: &JoinArgs) -> Result<std::path::PathBuf, LabError> {
     made.and_then(|()| Ok(access(&args.dir, Access::WRITE_OK)?))
         .map_err(|source| step(&format!("write to {}", args.dir.display()), source))?;
     args.place.peer.iter().try_for_each(|peer| node::resolve(peer, PORT).map(drop))?;
+    let token = read_token()?;
     let key = keys::make_key().map_err(said)?;
     let runtime = runtime().map_err(|source| step("start", source))?;
-    let answer = runtime.block_on(accept(host, &args.token, key.public)).map_err(said)?;
+    let answer = runtime.block_on(accept(host, &token, key.public)).map_err(said)?;
     let member: NodeConfig = serde_json::from_slice(&answer)
         .map_err(|error| LabError::Config(format!("{host} answers no node's file: {error}")))?;
+    if !is_for_a_guest(&member) {
+        return Err(LabError::Config(format!("{host} answers with a file that no invited node has")));
+    }
     let mut member = NodeConfig { key_pem: key.key_pem, port: args.place.port, ..member };
     // Who invites knows the fabric, most likely as one of its nodes.
     member.peers.extend(args.place.peer.iter().cloned().chain([host.ip().to_string()]));
@@ -104,6 +108,24 @@ fn get_file(args: &JoinArgs) -> Result<std::path::PathBuf, LabError> {
     let link = link.unwrap_or_default();
     say!("this machine is {name} of fabric {fabric}; from now on: dunix node {file_shown}{link}");
     Ok(file)
+}
+
+fn read_token() -> Result<Token, LabError> {
+    /// More than a token has.
+    const LINE_BYTES_MAX: u64 = 256;
+    let (input, mut line) = (std::io::stdin(), String::new());
+    if input.is_terminal() {
+        say!("the token that dunix invite has printed:");
+    }
+    let read = input.lock().take(LINE_BYTES_MAX).read_line(&mut line);
+    read.map_err(|source| step("read the token", source))?;
+    let token = line.trim().parse();
+    token.map_err(|error| LabError::Config(format!("{error}; it is read from standard input")))
+}
+
+/// Who invites gets no rights on this machine: its files are not the tree's, and the name is a plain one of a file.
+fn is_for_a_guest(member: &NodeConfig) -> bool {
+    member.name == member.node.to_string() && member.node != member.authority && member.root == Root::Cow
 }
 
 fn said(error: MeshError) -> LabError {

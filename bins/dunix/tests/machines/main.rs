@@ -411,18 +411,22 @@ fn a_machine_joins_by_invitation() {
         .stdout(Stdio::piped())
         .spawn()
         .expect("ip runs");
-    let shown = first_line(&mut invitation);
+    let lines = BufReader::new(invitation.stdout.take().expect("piped")).lines();
+    let shown = lines.take(2).collect::<Result<Vec<_>, _>>().expect("text").join(" ");
     let words: Vec<&str> = shown.split_whitespace().collect();
     let ["dunix", "join", host, token] = words[..] else { panic!("{shown}") };
     let elsewhere = std::env::temp_dir().join(format!("dunix-guest-{}", std::process::id()));
     let place = elsewhere.to_str().expect("plain");
-    let join = ["join", host, token, "--dir", place];
-    let mut two = Machine::start(guest, &join);
+    let input = keys.directory.join("token");
+    std::fs::write(&input, token).expect("written");
+    let input = [("INPUT", input.to_str().expect("plain"))];
+    let join = || Machine::start_with(guest, &["join", host, "--dir", place], &input);
+    let mut two = join();
     two.wait_until_says(UP);
     assert!(invitation.wait().expect("wait").success());
     assert!(lists(&["n1", "n2"])(&one.dunix(&["nodes", "--json"])));
     two.end();
-    let (status, said) = Machine::start(guest, &join).wait_until_ended();
+    let (status, said) = join().wait_until_ended();
     assert!(status == Some(125) && said.contains("ask for another (dunix invite)"), "{said}");
     let file = elsewhere.join("n2.json");
     let mut two = Machine::start(guest, &["node", file.to_str().expect("plain")]);

@@ -214,7 +214,8 @@ impl Machine {
         Machine::start_with(space, arguments, &[("DUNIX_FAULT", fault)])
     }
 
-    /// The same with these variables in its environment. `MACHINE` is its name, if not the host's; `MOUNTS_OF` a process whose mounts it begins with.
+    /// The same with these variables in its environment. `MACHINE` is its name, if not the host's; `MOUNTS_OF` a process whose mounts it begins with;
+    /// `INPUT` a file for its standard input.
     pub(crate) fn start_with(
         space: &str,
         arguments: &[&str],
@@ -223,7 +224,7 @@ impl Machine {
         // What a machine keeps there is its own, and outlives its node. Not over /var/lib/dunix: a lab on the host that
         // ends removes that folder, and the kernel what is mounted over it elsewhere. Tests work in /srv, where the host's names
         // would be in their way.
-        let script = "exec 9<\"$SPACE\" && mkdir -p \"$DISK/run\" \"$DISK/lib\" \"$DISK/srv\" \
+        let script = "exec 9<\"$SPACE\" <\"${INPUT:-/dev/null}\" && mkdir -p \"$DISK/run\" \"$DISK/lib\" \"$DISK/srv\" \
              && case $DUNIX in /srv/*) ;; *) mount --bind \"$DISK/srv\" /srv ;; esac \
              && mount --bind \"$DISK/run\" /run && mount --bind \"$DISK/lib\" /var/lib \
              && { ! test -e \"$DISK/image\" || mount -o loop \"$DISK/image\" /var/lib; } \
