@@ -103,7 +103,8 @@ impl Locks {
             Ok(Tried::Done(act.run(lock.descriptor.as_fd())?.map(|found| self.with_holder(found))))
         };
         let PartLock { is_exclusive, first, last, .. } = lock.act.lock();
-        let (Some((device, ino)), Some(is_exclusive)) = (lock.file, is_exclusive) else {
+        let file = lock.file.filter(|file| self.is_of_tree(*file));
+        let (Some((device, ino)), Some(is_exclusive)) = (file, is_exclusive) else {
             return run(lock.act);
         };
         self.local().know(device, ino);

@@ -338,9 +338,12 @@ impl Locks {
 
     /// The file that a descriptor of a process is open on, if its locks are the fabric's.
     fn file_of(&self, host_pid: u32, descriptor: i32) -> Option<(Device, Ino)> {
-        let (file @ ((major, minor), ino), is_of_tree) =
-            (list::file_of(host_pid, descriptor)?, self.0.is_of_tree.get()?);
-        is_of_tree(rustix::fs::makedev(major, minor), ino).then_some(file)
+        list::file_of(host_pid, descriptor).filter(|file| self.is_of_tree(*file))
+    }
+
+    /// Not a file of a user's own mount, which may have any number.
+    fn is_of_tree(&self, ((major, minor), ino): (Device, Ino)) -> bool {
+        self.0.is_of_tree.get().is_some_and(|is| is(rustix::fs::makedev(major, minor), ino))
     }
 
     /// Names a thread that has just rung, before a later [exec](Locks::executed) can be heard of.
@@ -512,7 +515,11 @@ impl Locks {
 
     /// A volume is not mounted at this node any more.
     pub fn forget_volume(&self, volume: VolumeId) {
-        self.local().devices.retain(|(of, _)| *of != volume);
+        let local = &mut *self.local();
+        local.devices.retain(|(of, _)| *of != volume);
+        // Its next mount may get the same number: who locked there unasked would be missed in the kernel's list.
+        local.grants.retain(|ino, _| ino.volume() != volume);
+        self.recall(local);
     }
 
     /// Has a process ask again for what it waits for.

@@ -97,7 +97,9 @@ fn get_file(args: &JoinArgs) -> Result<std::path::PathBuf, LabError> {
     let member: NodeConfig = serde_json::from_slice(&answer)
         .map_err(|error| LabError::Config(format!("{host} answers no node's file: {error}")))?;
     if !is_for_a_guest(&member) {
-        return Err(LabError::Config(format!("{host} answers with a file that no invited node has")));
+        return Err(LabError::Config(format!(
+            "{host} answers with a file that no invited node has"
+        )));
     }
     let mut member = NodeConfig { key_pem: key.key_pem, port: args.place.port, ..member };
     // Who invites knows the fabric, most likely as one of its nodes.
@@ -125,7 +127,9 @@ fn read_token() -> Result<Token, LabError> {
 
 /// Who invites gets no rights on this machine: its files are not the tree's, and the name is a plain one of a file.
 fn is_for_a_guest(member: &NodeConfig) -> bool {
-    member.name == member.node.to_string() && member.node != member.authority && member.root == Root::Cow
+    member.name == member.node.to_string()
+        && member.node != member.authority
+        && member.root == Root::Cow
 }
 
 fn said(error: MeshError) -> LabError {

@@ -13,6 +13,10 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("neighbours_wait_their_turn", |lab| {
         super::moved::same_here(lab, include_str!("neighbours_turns.py"), "")
     }),
+    // Where nothing of the tree was locked yet.
+    Scenario::new("locks_of_a_user_s_mounts_hide_no_others", |_| {
+        super::moved::same_here(&Lab::start(3)?, include_str!("own_mounts.py"), "")
+    }),
 ];
 
 /// Locks three parts of a file, by two descriptors, prints its PID, and does what it is told by lines. If they are to be shared, a

@@ -138,7 +138,9 @@ impl Call<'_> {
                     let _ = ring(OP_LOCK_DONE, [0; 4]);
                 }
                 let Some(result) = result else { continue };
-                self.grants().note(self.fd, epoch, self.is_exclusive);
+                if result != Err(Errno::EBADF) {
+                    self.grants().note(self.fd, epoch, self.is_exclusive);
+                }
                 match result {
                     Err(Errno::EAGAIN) => {}
                     other => return Answer::from(other.map(|()| 0)),

@@ -20,7 +20,7 @@ use dunix_guest_abi::doorbell::{
 };
 use dunix_shim_core::fcntl::{
     F_GETFL, F_GETLK, F_OFD_GETLK, F_OFD_SETLK, F_OFD_SETLKW, F_SETLEASE, F_SETLK, F_SETLKW,
-    O_ACCMODE, O_RDONLY, O_WRONLY, SEEK_CUR,
+    O_ACCMODE, O_PATH, O_RDONLY, O_WRONLY, SEEK_CUR,
 };
 use dunix_shim_core::lock::{self, F_RDLCK, F_UNLCK, F_WRLCK, Place};
 use dunix_shim_core::signal::DEAF;
@@ -317,6 +317,7 @@ fn may_lock(fd: u64, kind: i16) -> bool {
     // SAFETY: only asks.
     let flags = unsafe { host::call(nr::FCNTL, [fd, F_GETFL, 0, 0, 0, 0]) };
     flags.is_ok_and(|flags| match flags & O_ACCMODE {
+        _ if flags & O_PATH != 0 => false,
         O_RDONLY => kind == F_RDLCK,
         O_WRONLY => kind == F_WRLCK,
         _ => true,
