@@ -74,6 +74,8 @@ pub const OP_SETSID: u64 = 16;
 pub const OP_TO_HOST: u64 = 17;
 /// As `a2` of [`OP_TO_HOST`]: like 1, for scheduling or limits. `-EREMOTE` also while another process is being started at this node.
 pub const TO_MANAGE: u64 = 2;
+/// The same: like 1, to write to its memory. `-EBUSY` all through a move: pages that go ahead are not watched for who has pinned them.
+pub const TO_WRITE: u64 = 3;
 /// `a1` = host PID or TID. Returns the fabric's, also of a process that has ended lately, or 0 if it is none of ours.
 pub const OP_FROM_HOST: u64 = 18;
 /// Terminal calls on the caller's descriptor `a1`: `a2` = the ioctl's request (`TIOCGPGRP`,

@@ -3,7 +3,7 @@
 use crate::call::DoorbellCall;
 use crate::host::Status;
 use crate::node::{Node, Pending, State};
-use dunix_guest_abi::doorbell::{OP_FROM_HOST, OP_TGKILL, OP_TO_HOST, TO_MANAGE};
+use dunix_guest_abi::doorbell::{OP_FROM_HOST, OP_TGKILL, OP_TO_HOST, TO_MANAGE, TO_WRITE};
 use dunix_ids::Pid;
 use dunix_linux::{Errno, Result};
 use dunix_proc_table::{HostTarget, Token};
@@ -84,6 +84,9 @@ impl Node {
             Some(_) if call.arg(2) != 0 && self.is_leaving_without(caller, pid) => {
                 call.refuse(Errno::BUSY);
             }
+            Some(_) if call.arg(2) == TO_WRITE && self.is_other_leaving(caller, pid) => {
+                call.refuse(Errno::BUSY);
+            }
             Some(HostTarget::Process(host) | HostTarget::Thread { thread: host, .. }) => {
                 if call.arg(2) == TO_MANAGE
                     && caller != Some(pid)
@@ -112,6 +115,14 @@ impl Node {
         });
         found.is_some_and(|(pid, host_pid, is_executing_away)| {
             caller != Some(pid) && (is_executing_away || self.halls.has(host_pid))
+        })
+    }
+
+    /// Whether a move has begun of a process or thread that is not the caller's.
+    fn is_other_leaving(&self, caller: Option<Pid>, id: Pid) -> bool {
+        self.look(|state| {
+            let pid = state.table.process_of(id).filter(|pid| Some(*pid) != caller);
+            pid.is_some_and(|pid| state.moves.leaving_by(pid).is_some())
         })
     }
 

@@ -334,6 +334,10 @@ impl Describer<'_> {
                 }
                 // Pages behind the file's end do not exist.
                 range.end = range.start + existing_bytes(self.host_pid, &range)?;
+                // Not so if the file has become unreadable.
+                if range.end < area.end && self.has_own_pages(&(range.end..area.end))? {
+                    return Err(unmovable(area));
+                }
                 !range.is_empty()
             }
             // The details do not count them.

@@ -13,7 +13,7 @@ use crate::guest::{self, GuestAddr};
 use crate::host;
 use crate::siblings;
 use crate::thread::Thread;
-use dunix_guest_abi::doorbell::{OP_FROM_HOST, OP_TO_HOST, TO_MANAGE};
+use dunix_guest_abi::doorbell::{OP_FROM_HOST, OP_TO_HOST, TO_MANAGE, TO_WRITE};
 use dunix_shim_core::signal::SigSet;
 use dunix_shim_core::{Errno, nr};
 
@@ -76,13 +76,13 @@ pub(super) fn on_host(
         | nr::IOPRIO_SET => true,
         _ => false,
     };
-    let is_changed = is_managed || number == nr::PROCESS_VM_WRITEV;
-    let host = host_for(id, if is_managed { TO_MANAGE } else { u64::from(is_changed) })?;
+    let purpose = if number == nr::PROCESS_VM_WRITEV { TO_WRITE } else { is_managed.into() };
+    let host = host_for(id, if is_managed { TO_MANAGE } else { purpose })?;
     let result = call(host);
-    if !is_changed && result != Err(Errno::ESRCH) {
+    if purpose == 0 && result != Err(Errno::ESRCH) {
         return result;
     }
-    match ask_for_host(id, is_changed) {
+    match host_for(id, purpose) {
         Ok(now) if now != host => Err(LEAVING),
         Err(error @ (LEAVING | Errno::EREMOTE)) => Err(error),
         _ => result,
