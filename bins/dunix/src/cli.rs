@@ -531,6 +531,8 @@ pub struct ExplainArgs {
 }
 
 /// Follow what happens in the fabric: programs, exits, nodes
+///
+/// Of a program's arguments it tells 64 at most, and 3 KiB.
 #[derive(Debug, Args)]
 #[command(after_long_help = "\
 Examples:

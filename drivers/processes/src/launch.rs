@@ -29,7 +29,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 /// Most launches in flight, of which no user has more than his share: one may wait for a file system of his. Further ones are refused with `EAGAIN`.
-const LAUNCHES_MAX: usize = 256;
+const LAUNCHES_MAX: usize = 512;
 
 /// What to start, in full.
 #[derive(Debug)]

@@ -10,13 +10,36 @@ use dunix_admin_api::{
 use dunix_ids::{NodeId, Pid};
 use dunix_limits::shares::Shares;
 use std::{
+    collections::BTreeMap,
     os::fd::OwnedFd,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
 };
 use tokio::sync::{mpsc, oneshot};
 
-/// How many connections each user has.
-pub(super) type Connections = Arc<Mutex<Shares<CONNECTIONS_MAX>>>;
+/// What the connections of each user have in common.
+#[derive(Clone, Default)]
+pub(super) struct Connections {
+    /// How many he has.
+    shares: Arc<Mutex<Shares<CONNECTIONS_MAX>>>,
+    /// Held while a process is explained for him: the node makes few explanations at a time.
+    turns: Arc<Mutex<BTreeMap<u32, Weak<Turn>>>>,
+}
+
+type Turn = tokio::sync::Mutex<()>;
+
+impl Connections {
+    fn shares(&self) -> MutexGuard<'_, Shares<CONNECTIONS_MAX>> {
+        self.shares.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn turn_of(&self, uid: u32) -> Arc<Turn> {
+        let mut turns = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
+        turns.retain(|_, turn| turn.strong_count() > 0);
+        let turn = turns.get(&uid).and_then(Weak::upgrade).unwrap_or_default();
+        turns.insert(uid, Arc::downgrade(&turn));
+        turn
+    }
+}
 
 /// For so many connections counts one that has events: as many of those may wait for it.
 const EVENTS_WEIGHT: usize = 32;
@@ -30,20 +53,19 @@ struct Share {
 
 impl Share {
     fn take(connections: &Connections, uid: u32, amount: usize) -> Result<Share, AdminError> {
-        let mut shares = connections.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shares = connections.shares();
         if !shares.has_room(uid, amount) {
             let message = format!("user {uid} has too many connections to this node");
             return Err(AdminError::new(ErrorKind::Limit, message));
         }
         shares.take(uid, amount);
-        Ok(Share { uid, amount, connections: Arc::clone(connections) })
+        Ok(Share { uid, amount, connections: connections.clone() })
     }
 }
 
 impl Drop for Share {
     fn drop(&mut self) {
-        let mut shares = self.connections.lock().unwrap_or_else(PoisonError::into_inner);
-        shares.give_back(self.uid, self.amount);
+        self.connections.shares().give_back(self.uid, self.amount);
     }
 }
 
@@ -79,7 +101,15 @@ impl<B: AdminBackend> ForUser<B> {
 
     /// What is known of a process that the user may act on.
     async fn own(&self, pid: Pid) -> Result<Explanation, AdminError> {
-        let explanation = self.backend.explain(pid).await?;
+        let (turn, backend) =
+            (self.share.connections.turn_of(self.uid).lock_owned().await, self.backend.clone());
+        // It is made even if he hangs up.
+        let explained = tokio::spawn(async move {
+            let _turn = turn;
+            backend.explain(pid).await
+        });
+        let failed = |_| AdminError::new(ErrorKind::Internal, "the node is ending");
+        let explanation = explained.await.map_err(failed)??;
         let owner = explanation.process.uid;
         if self.uid == 0 || self.uid == owner {
             return Ok(explanation);

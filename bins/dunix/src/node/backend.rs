@@ -35,7 +35,10 @@ use rustix::net::{SocketType, sockopt::socket_type};
 use rustix::pipe::{PipeFlags, pipe_with};
 use rustix::termios::{Winsize, tcsetwinsize};
 use serde_bytes::ByteBuf;
-use std::{os::fd::OwnedFd, sync::Arc};
+use std::{
+    os::fd::OwnedFd,
+    sync::{Arc, OnceLock},
+};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 /// The signals that the backend itself sends.
@@ -43,8 +46,8 @@ const SIGHUP: u8 = 1;
 const SIGCONT: u8 = 18;
 /// SIGHUP, SIGINT, SIGQUIT and SIGTSTP, which a terminal sends to a job whoever's that has become.
 const OF_TERMINALS: [u8; 4] = [SIGHUP, 2, 3, 20];
-/// So many signals of one run are on their way at most; further ones are dropped, as a kernel merges those that wait.
-const SIGNALS_MAX: usize = 64;
+/// So many signals of one run and number are on their way at most; further ones are dropped, as a kernel merges those that wait.
+const SIGNALS_MAX: usize = 16;
 
 /// How long a run waits for volumes to follow this machine, which may have a file system that hangs.
 const CAUGHT_UP_WITHIN: std::time::Duration = std::time::Duration::from_secs(5);
@@ -218,7 +221,7 @@ impl Backend {
                 terminal,
                 terminals: self.terminals.clone(),
                 processes: self.processes.clone(),
-                signals: Arc::new(Semaphore::new(SIGNALS_MAX)),
+                signals: std::array::from_fn(|_| OnceLock::new()),
                 runtime: tokio::runtime::Handle::current(),
             }),
             stops,
@@ -306,7 +309,8 @@ struct Control {
     terminal: Option<Terminal>,
     terminals: Arc<NodeTerminals>,
     processes: Processes,
-    signals: Arc<Semaphore>,
+    /// By number.
+    signals: [OnceLock<Arc<Semaphore>>; 65],
     runtime: tokio::runtime::Handle,
 }
 
@@ -326,7 +330,9 @@ impl Control {
 
 impl RunControl for Control {
     fn signal(&self, signal: u8) {
-        if let Ok(place) = self.signals.clone().try_acquire_owned() {
+        let Some(places) = self.signals.get(usize::from(signal)) else { return };
+        let places = places.get_or_init(|| Arc::new(Semaphore::new(SIGNALS_MAX)));
+        if let Ok(place) = places.clone().try_acquire_owned() {
             self.send(signal, Some(place));
         }
     }

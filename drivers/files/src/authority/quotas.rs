@@ -232,8 +232,9 @@ impl Quotas {
                 Some((self.store.weigh(*ino)?.owner, Amount::default()))
             }
             // A folder grows by its names, and may never shrink.
-            (None, FileRequest::Rename { new_parent, new_name, .. })
-                if self.store.look_up(from, *new_parent, new_name).is_none() =>
+            (None, FileRequest::Rename { parent, name, new_parent, new_name, .. })
+                if (parent != new_parent || new_name.0.len() > name.0.len())
+                    && self.store.look_up(from, *new_parent, new_name).is_none() =>
             {
                 Some((self.store.weigh(*new_parent)?.owner, Amount::default()))
             }

@@ -71,6 +71,8 @@ for _ in range(16): os.mkdir(long, dir_fd=deep); deep = os.open(long, os.O_RDONL
 sparse = os.open("sparse", os.O_CREAT | os.O_RDWR)
 os.write(sparse, bytes(1 << 20)), os.ftruncate(sparse, 2 << 20), os.fsync(sparse)
 print(outcome(os.mknod, long, dir_fd=deep), outcome(os.rename, "sparse", long, dst_dir_fd=deep))
+os.mknod("n" * 70, dir_fd=deep), os.mkdir("o" * 200), os.rename(long, "o" * 200 + "/n" + long)
+os.unlink("n" * 70, dir_fd=deep)
 rest = os.open("rest", os.O_CREAT | os.O_RDWR)
 while not outcome(os.write, rest, bytes(1 << 16)): pass
 print(outcome(os.pwrite, sparse, bytes(1 << 20), 0), outcome(os.pwrite, sparse, bytes(1 << 20), 1 << 20))"#;
@@ -88,7 +90,7 @@ print(outcome(os.pwrite, sparse, bytes(1 << 20), 0), outcome(os.pwrite, sparse, 
         "ENAMETOOLONG ENAMETOOLONG\nNone EDQUOT\n",
     )?;
     set("1M")?;
-    let moves = "cd $0; mv rest new 2>/dev/null; echo $?; python3 -c 'import os; os.rename(\"rest\", \"sparse\")'; echo $?";
+    let moves = "cd $0; mv rest restless 2>/dev/null; echo $?; python3 -c 'import os; os.rename(\"rest\", \"sparse\")'; echo $?";
     expect(&run(&["sh", "-c", moves])?, "1\n0\n")?;
     volume.remove()
 }

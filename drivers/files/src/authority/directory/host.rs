@@ -18,7 +18,7 @@ use dunix_wire::{
         Attr, Engine, Errno, Kind, RenameMode, SetAttr, SetTime, Statfs, Time, XATTR_BYTES_MAX,
         is_acl,
     },
-    mounts::Mark,
+    mounts::{Mark, PATH_BYTES_MAX},
 };
 use rustix::{
     fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd},
@@ -109,8 +109,17 @@ impl Store for Host {
             | ResolveFlags::NO_SYMLINKS
             | ResolveFlags::NO_MAGICLINKS
             | ResolveFlags::NO_XDEV;
-        let found = rustix::fs::openat2(&self.root, path, flags, Mode::empty(), within);
-        found.map(File::from).map_err(errno)
+        let open = |above: &Option<OwnedFd>, path: &[u8]| {
+            let from = above.as_ref().unwrap_or(&self.root);
+            rustix::fs::openat2(from, path, flags, Mode::empty(), within).map_err(errno)
+        };
+        // The rename of a folder may have made it longer than the host takes at once.
+        let (mut above, mut rest) = (None, path);
+        while let Some(first) = rest.get(..=PATH_BYTES_MAX) {
+            let slash = first.iter().rposition(|byte| *byte == b'/').ok_or(Errno::ENAMETOOLONG)?;
+            (above, rest) = (Some(open(&above, &rest[..slash])?), &rest[slash + 1..]);
+        }
+        open(&above, rest).map(File::from)
     }
 
     fn child(&self, dir: &File, name: &[u8]) -> Result<File, Errno> {

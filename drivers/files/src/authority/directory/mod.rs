@@ -257,7 +257,7 @@ impl<S: Store> Directory<S> {
         Some(Weight::of(number ^ device.reverse_bits(), &self.store.attr(file).ok()?))
     }
 
-    /// Finds a directory to change a name in it. A file whose path is too long could not be found, and so not weighed.
+    /// Finds a directory to make a name in it. Files are found and weighed by their paths, so those have a limit.
     fn folder_of(&self, (dir, name): (Ino, &[u8])) -> Result<S::File, Errno> {
         let above = self.state().places.path(dir).map_or(0, |path| path.len());
         if above + 1 + name.len() > PATH_BYTES_MAX {

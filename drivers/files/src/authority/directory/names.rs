@@ -289,7 +289,7 @@ impl<S: Store> Ask<'_, S> {
 
     fn unlink(self, at: At<'_>, is_dir: bool, by: &By) -> Verdict {
         let _names = self.directory.changing_names();
-        let (store, dir) = (&self.directory.store, self.directory.folder_of(at)?);
+        let (store, dir) = (&self.directory.store, self.directory.folder(at.0)?);
         let file = store.child(&dir, at.1)?;
         owners::check_sticky(by, || store.attr(&dir), || store.attr(&file))?;
         self.directory.writable()?.remove((&dir, at.1), is_dir)?;
@@ -299,7 +299,7 @@ impl<S: Store> Ask<'_, S> {
 
     fn rename(self, from: At<'_>, to: At<'_>, mode: RenameMode, by: &By) -> Verdict {
         let _names = self.directory.changing_names();
-        let (old_dir, new_dir) = (self.directory.folder_of(from)?, self.directory.folder_of(to)?);
+        let (old_dir, new_dir) = (self.directory.folder(from.0)?, self.directory.folder_of(to)?);
         let store = &self.directory.store;
         let moved = store.child(&old_dir, from.1)?;
         let other = match store.child(&new_dir, to.1) {
