@@ -153,6 +153,7 @@ struct Inner {
     viewpoint: OnceLock<Viewpoint>,
     /// See [`Files::set_porch`].
     porch: OnceLock<PathBuf>,
+    device: OnceLock<u64>,
     /// Each [sync](Files::sync) takes one of the authority's threads for long.
     syncing: tokio::sync::Mutex<()>,
     /// Held by who [catches up](Files::catch_up).
@@ -246,6 +247,7 @@ impl Files {
             watches: Watches::default(),
             viewpoint: OnceLock::new(),
             porch: OnceLock::new(),
+            device: OnceLock::new(),
             syncing: tokio::sync::Mutex::new(()),
             following: Arc::default(),
         };
@@ -292,9 +294,10 @@ impl Files {
         Ok(features)
     }
 
-    /// Says where this process finds the mount's [porch](Root::BehindPorch). Once. Without it the kernel may go by former rights of a
-    /// file that another node keeps changing.
-    pub fn set_porch(&self, porch: PathBuf) {
+    /// Says where this process finds the mount's [porch](Root::BehindPorch), and the mount's `st_dev`. Once. Without it the kernel may go by
+    /// former rights of a file that another node keeps changing, and any file with a number is taken for the mount's.
+    pub fn set_porch(&self, porch: PathBuf, device: u64) {
+        let _ = self.0.device.set(device);
         let _ = self.0.porch.set(porch);
     }
 

@@ -111,6 +111,9 @@ impl Processes {
         arena.tell_processor(config.baseline)?;
         arena.limit_memory(config.memory_limit);
         for (own, shown) in &config.devices {
+            if *shown == dunix_guest_abi::arena::NAMED_MEMORY {
+                moving::NAMED_MEMORY.get_or_init(|| u64::from(*own));
+            }
             arena.share_device(*own, *shown)?;
         }
         let bell = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;

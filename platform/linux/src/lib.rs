@@ -57,6 +57,7 @@ pub mod terminal;
 pub mod terminal_calls;
 pub mod transparent;
 pub mod treatment;
+pub mod unmounted;
 pub mod unzeroed;
 pub mod userfault;
 pub mod waiting_call;

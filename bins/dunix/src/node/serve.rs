@@ -32,6 +32,7 @@ use dunix_ids::VolumeId;
 use dunix_keeper::{KEEPER_FD, LeaseTimer};
 use dunix_lab::{Machine, STORE_DIRECTORY};
 use dunix_linux::capabilities::{self, CapabilitySet};
+use dunix_linux::unmounted::Unmounted;
 use dunix_linux::{
     descriptors::inherited,
     guest_space::{GuestNamespaces, GuestSpaceConfig, UnservedGuestNamespaces},
@@ -46,11 +47,7 @@ use dunix_wire::processes::{
     kernel::Kernel,
     processor::{Baseline, Processor},
 };
-use rustix::{
-    event::EventfdFlags,
-    fs::MemfdFlags,
-    process::{Resource, Rlimit, getrlimit, setrlimit},
-};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::{
     fs::{self, File, Permissions},
     io::Read,
@@ -58,10 +55,7 @@ use std::{
     ops::Range,
     os::{
         fd::{AsFd, OwnedFd},
-        unix::{
-            fs::PermissionsExt,
-            net::{UnixDatagram, UnixListener},
-        },
+        unix::{fs::PermissionsExt, net::UnixListener},
     },
     path::PathBuf,
     process::ExitCode,
@@ -279,7 +273,7 @@ async fn serve_node(start: Start) -> Result<End> {
         let followers = processes.clone();
         tree.set_symlink_listener(move |text| followers.note_link(text));
         tree.set_viewpoint(viewpoint(guests.try_clone()?, PathBuf::from("/"), tree_device));
-        tree.set_porch(dunix_linux::served_mount::find_kept(tree_device)?);
+        tree.set_porch(dunix_linux::served_mount::find_kept(tree_device)?, tree_device.into());
     }
     let (served, name, zero) = (processes.clone(), config.name.clone(), config.clock_zero_s);
     let served = move || served.serve_files(process_files, &name, zero);
@@ -469,14 +463,14 @@ fn start_processes(
 
 /// The numbers of the kernel's file systems that are mounted nowhere: here, and as guests see them.
 fn kernels_devices() -> std::io::Result<Vec<(u32, u32)>> {
-    let files: [(OwnedFd, u32); _] = [
-        (rustix::fs::memfd_create(c"device", MemfdFlags::CLOEXEC)?, MEMORY_FILES),
-        (std::io::pipe()?.0.into(), PIPES),
-        (UnixDatagram::unbound()?.into(), SOCKETS),
-        (rustix::event::eventfd(0, EventfdFlags::CLOEXEC)?, ANONYMOUS),
+    let all = [
+        (Unmounted::Memory, MEMORY_FILES),
+        (Unmounted::Pipes, PIPES),
+        (Unmounted::Sockets, SOCKETS),
+        (Unmounted::Anonymous, ANONYMOUS),
     ];
-    let numbers = files.iter().map(|(file, shown)| {
-        let own = u32::try_from(rustix::fs::fstat(file)?.st_dev).map_err(std::io::Error::other)?;
+    let numbers = all.iter().map(|(kind, shown)| {
+        let own = u32::try_from(kind.device()?).map_err(std::io::Error::other)?;
         Ok((own, *shown))
     });
     numbers.collect()

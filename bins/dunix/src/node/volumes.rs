@@ -194,7 +194,7 @@ impl Site for GuestMounts {
         files.mount_for_guests(fuse, self.id_first)?;
         self.volumes.note_mounted(&files);
         let (mount, porch) = mount.pass_porch()?;
-        files.set_porch(find_kept(mount.device)?);
+        files.set_porch(find_kept(mount.device)?, mount.device.into());
         let (id, device, path) = (mount.id, mount.device, PathBuf::from(path));
         // Before anybody can see another number.
         self.processes.share_device(device, volume.id)?;

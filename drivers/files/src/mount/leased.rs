@@ -82,7 +82,7 @@ impl Leased {
 impl Mount {
     /// Has the authority know of a lease that a descriptor of the asker has got. May block.
     pub(super) fn tell_lease(&self, ino: Ino, descriptor: u32, is_exclusive: bool, reply: Reply) {
-        let handle = handle_on(ino, reply.asker(), descriptor);
+        let handle = handle_on((self.files.0.device.get(), ino), reply.asker(), descriptor);
         match handle.and_then(|handle| self.held().file_leases.note(ino, handle, is_exclusive)) {
             Ok(lease) => self.ask(FileRequest::Lease { ino, lease }, &[], reply),
             Err(errno) => reply.send(Err(errno), &[]),
@@ -148,10 +148,15 @@ impl Mount {
 }
 
 /// A handle on the file behind a descriptor of a thread, which says that it is this one.
-fn handle_on(ino: Ino, thread: u32, descriptor: u32) -> Result<OwnedFd, Errno> {
+fn handle_on(
+    (device, ino): (Option<&u64>, Ino),
+    thread: u32,
+    descriptor: u32,
+) -> Result<OwnedFd, Errno> {
     let name = format!("/proc/{thread}/fd/{descriptor}");
     let handle = open(name, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()).map_err(errno)?;
     let stat = fstat(&handle).map_err(errno)?;
     let is_file = FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile;
-    if is_file && stat.st_ino == ino.0 { Ok(handle) } else { Err(Errno::EBADF) }
+    let is_it = stat.st_ino == ino.0 && device.is_none_or(|device| *device == stat.st_dev);
+    if is_file && is_it { Ok(handle) } else { Err(Errno::EBADF) }
 }

@@ -64,5 +64,7 @@ pub(crate) use process::shell::{Spawning, Stem};
 pub(crate) use sharing::named::{Away, Hidden, is_hidden_name};
 pub(crate) use sharing::objects::Objects;
 pub(crate) use sharing::rebuilt::Made;
-pub(crate) use sharing::sharers::{FileKey, files_mapped_for_writing, key_of, key_of_file};
+pub(crate) use sharing::sharers::{
+    FileKey, NAMED_MEMORY, files_mapped_for_writing, key_of, key_of_file,
+};
 pub(crate) use sharing::spread_file::{MapWish, memory_name};

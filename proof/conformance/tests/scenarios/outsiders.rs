@@ -1,5 +1,6 @@
-//! What others have in a volume's directory, or do there, gives no guest and no user of the machine anything.
+//! What others have in a volume's directory, or do there, or in mounts of their own, gives no guest and no user of the machine anything.
 
+use super::moved::same_here;
 use super::volumes::{Mounted, dunix, expect};
 use dunix_conformance::{Lab, Scenario, Scratch, Verdict};
 use std::{
@@ -12,7 +13,15 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("numbers_of_removed_files_lead_nowhere", numbers_of_removed_files_lead_nowhere),
     Scenario::new("nobody_is_given_a_file_by_a_swap", nobody_is_given_a_file_by_a_swap),
     Scenario::new("attributes_count_for_memory", attributes_count_for_memory),
+    Scenario::new("no_file_passes_for_a_segment", |_| likeness("segment")),
+    Scenario::new("no_file_passes_for_a_memfd", |_| likeness("memfd")),
+    Scenario::new("no_file_passes_for_a_leased_one", |_| likeness("lease")),
 ];
+
+/// In a lab of its own, where numbers are low enough for a user to reach them.
+fn likeness(case: &str) -> Verdict {
+    same_here(&Lab::start(3)?, include_str!("likenesses.py"), case)
+}
 
 const PYTHON: &str = "/usr/bin/python3";
 

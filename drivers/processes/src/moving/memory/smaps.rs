@@ -4,6 +4,7 @@
 
 use dunix_linux::huge_pages;
 use dunix_linux::map_query::SharedMapping;
+use dunix_linux::unmounted::Unmounted;
 
 /// One mapping as the host shows it.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -85,6 +86,7 @@ impl Area {
     pub(crate) fn is_segment(&self) -> bool {
         let key = self.name.strip_circumfix(b"/SYSV", b" (deleted)");
         key.is_some_and(|key| key.len() == 8 && key.iter().all(u8::is_ascii_hexdigit))
+            && is_nameless_memory(self.st_dev())
     }
 
     /// Whether it is the ring of a context of io_setup(2).
@@ -118,6 +120,11 @@ impl From<SharedMapping> for Area {
             details: None,
         }
     }
+}
+
+/// Whether files with this `st_dev` are the kernel's own memory. Their names prove nothing.
+pub(crate) fn is_nameless_memory(device: u64) -> bool {
+    Unmounted::Memory.has(device) || huge_pages::shift_of(device).is_some()
 }
 
 /// A device as the host writes it.

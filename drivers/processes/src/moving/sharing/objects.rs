@@ -32,6 +32,7 @@ use dunix_guest_abi::moving::SCRIPT_DATA_BYTES;
 use dunix_ids::ObjectId;
 use dunix_linux::guest_memory::GuestMemory;
 use dunix_linux::shortage::or_nothing;
+use dunix_linux::unmounted::Unmounted;
 use dunix_linux::{Errno, kcmp};
 use dunix_wire::processes::image::DescriptorKind;
 use dunix_wire::processes::pages::PAGE_BYTES;
@@ -40,7 +41,7 @@ use dunix_wire::processes::resident::{
 };
 use dunix_wire::processes::{MoveWish, Refusal};
 use rustix::fs::{
-    FileType, MemfdFlags, OFlags, SeekFrom, Stat, fcntl_get_seals, fcntl_getfl, fstat, makedev,
+    MemfdFlags, OFlags, SeekFrom, Stat, fcntl_get_seals, fcntl_getfl, fstat, makedev,
 };
 use rustix::io::fcntl_dupfd_cloexec;
 use rustix::io::pread;
@@ -491,7 +492,7 @@ impl Objects {
             let (description, flags) = (self.description_of(fd)?, flags.bits());
             return Ok(Some(DescriptorKind::OwnPipe { pipe, description, flags }));
         }
-        let is_socket = FileType::from_raw_mode(stat.st_mode) == FileType::Socket;
+        let is_socket = Unmounted::Sockets.has(stat.st_dev) && !flags.contains(OFlags::PATH);
         if let Some((pair, is_second)) = self.pairs.find(stat.st_ino).filter(|_| is_socket) {
             return Ok(Some(DescriptorKind::OwnPair { pair, is_second }));
         }
@@ -611,7 +612,7 @@ async fn look_at_opened(
 }
 
 fn is_pipe(stat: &Stat, flags: OFlags) -> bool {
-    FileType::from_raw_mode(stat.st_mode) == FileType::Fifo && !flags.contains(OFlags::PATH)
+    Unmounted::Pipes.has(stat.st_dev) && !flags.contains(OFlags::PATH)
 }
 
 /// The object whose place holds an address, and the offset in it.

@@ -5,17 +5,18 @@
 
 use crate::moving::memory::mappings::shared_areas_of;
 use crate::moving::memory::pages::is_shims;
-use crate::moving::memory::smaps::{ANONYMOUS_HUGE, Area, device_name};
+use crate::moving::memory::smaps::{ANONYMOUS_HUGE, Area, device_name, is_nameless_memory};
 use crate::moving::parked::script::host;
 use crate::node::{Node, State};
-use crate::remote::sharers_of_sets;
+use crate::remote::{MEMORY_FOLDER, sharers_of_sets};
 use dunix_ids::Pid;
 use dunix_linux::Errno;
 use dunix_linux::shortage::{numbers_in, or_nothing};
 use dunix_wire::processes::Refusal;
 use rustix::fs::{Stat, major, minor};
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// How often a process is waited for that shares the memory and is just being made.
@@ -26,7 +27,10 @@ const PAUSE: Duration = Duration::from_millis(2);
 pub(crate) type FileKey = (String, u64);
 
 /// What the kernel shows for files that only memory is in (proc_pid_maps(5)).
-const MEMORY: [&[u8]; 4] = [b"/dev/zero (deleted)", ANONYMOUS_HUGE, b"/memfd:", b"/dev/shm/"];
+const MEMORY: [&[u8]; 4] = [b"/dev/zero (deleted)", ANONYMOUS_HUGE, b"/memfd:", MEMORY_FOLDER];
+
+/// `st_dev` of the guests' `/dev/shm`, if they have one of their own.
+pub(crate) static NAMED_MEMORY: OnceLock<u64> = OnceLock::new();
 
 /// Whether it is a shared mapping of the program's: the shim's own, which all guests have, do not link them, nor does a ring that a child has inherited.
 fn is_shared(area: &Area) -> bool {
@@ -35,7 +39,16 @@ fn is_shared(area: &Area) -> bool {
 
 /// Whether it is shared memory of no file of the tree.
 pub(crate) fn is_memory(area: &Area) -> bool {
-    is_shared(area) && (area.is_segment() || MEMORY.iter().any(|name| area.name.starts_with(name)))
+    is_shared(area) && (area.is_segment() || is_memory_file(&area.name, || Some(area.st_dev())))
+}
+
+/// Whether a file that the kernel shows by this name is only memory. A guest can have any file shown so, by mounts of his own: its `device` is asked for then.
+pub(super) fn is_memory_file(name: &[u8], device: impl FnOnce() -> Option<u64>) -> bool {
+    match MEMORY.iter().find(|start| name.starts_with(start)) {
+        Some(&MEMORY_FOLDER) => NAMED_MEMORY.get().is_none_or(|own| device() == Some(*own)),
+        Some(_) => device().is_some_and(is_nameless_memory),
+        None => false,
+    }
 }
 
 /// The inode of a file of the tree that a mapping shares for writing.
@@ -111,9 +124,9 @@ fn mapped_by(
 /// The files of memory that a process has open, with a descriptor each.
 pub(super) fn memory_opened_by(host_pid: u32) -> Result<Vec<(FileKey, i32)>, Errno> {
     let key = |(number, link): (i32, Vec<u8>)| {
-        MEMORY.iter().find(|memory| link.starts_with(memory))?;
-        let path = format!("/proc/{host_pid}/fd/{number}");
-        Some((key_of_file(&rustix::fs::stat(path).ok()?), number))
+        let stat = LazyCell::new(|| rustix::fs::stat(format!("/proc/{host_pid}/fd/{number}")).ok());
+        let is_memory = is_memory_file(&link, || stat.map(|stat| stat.st_dev));
+        Some((key_of_file(is_memory.then(|| stat.as_ref())??), number))
     };
     Ok(crate::host::descriptor_links(host_pid)?.into_iter().filter_map(key).collect())
 }
@@ -254,10 +267,24 @@ mod tests {
         assert!(with(&[3]).is_empty() && with(&[5]).is_empty() && with(&[6]).is_empty());
     }
 
+    fn memory() -> String {
+        let device = dunix_linux::unmounted::Unmounted::Memory.device().unwrap();
+        device_name(major(device), minor(device))
+    }
+
+    #[test]
+    fn no_name_makes_memory_of_a_file() {
+        for name in ["/SYSV0000beef (deleted)", "/memfd:x (deleted)"] {
+            let line = format!("1000-2000 rw-s 0 fe:07 7 {name}\n");
+            assert_eq!(shared_file(&smaps::parse(line.as_bytes())[0]), Some(7), "{name}");
+        }
+    }
+
     #[test]
     fn what_the_shim_shares_links_nobody() {
         let area = |start: u64| {
-            let line = format!("{start:x}-{:x} rw-s 0 00:01 7 /memfd:x (deleted)\n", start + 4096);
+            let line =
+                format!("{start:x}-{:x} rw-s 0 {} 7 /memfd:x (deleted)\n", start + 4096, memory());
             smaps::parse(line.as_bytes()).remove(0)
         };
         assert!(is_memory(&area(layout::END)));
@@ -267,7 +294,7 @@ mod tests {
     #[test]
     fn a_file_is_no_segment_however_its_name_begins() {
         let area = |name: &str| {
-            let line = format!("1000-2000 rw-s 0 00:01 7 {name}\n");
+            let line = format!("1000-2000 rw-s 0 {} 7 {name}\n", memory());
             smaps::parse(line.as_bytes()).remove(0)
         };
         assert!(is_memory(&area("/SYSV0000beef (deleted)")));

@@ -7,7 +7,7 @@
 //! Who has the file open here stands still once, too: from then on his reads, writes, cuts and seals of it are the daemon's to make, which holds the pages.
 
 use super::named::files_of;
-use super::sharers::{FileKey, is_memory, key_of, key_of_file, memory_opened_by};
+use super::sharers::{FileKey, is_memory, is_memory_file, key_of, key_of_file, memory_opened_by};
 use super::spread::free_numbers;
 use crate::call::DoorbellCall;
 use crate::moving::memory::mappings::shared_areas_of;
@@ -25,7 +25,9 @@ use dunix_linux::shortage::{numbers_in, or_nothing};
 use dunix_linux::userfault::PAGE;
 use dunix_wire::memory::{FILE_BYTES_MAX, OBJECT_BYTES_MAX};
 use dunix_wire::processes::Refusal;
-use rustix::fs::{OFlags, SealFlags, Stat, fcntl_get_seals, fcntl_getfl, fstat};
+use rustix::fs::{
+    AtFlags, OFlags, SealFlags, Stat, StatxFlags, fcntl_get_seals, fcntl_getfl, fstat,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::Arc;
@@ -412,7 +414,13 @@ fn openers_of(key: &FileKey) -> Result<Vec<u32>, Errno> {
 pub(crate) fn memory_name(file: &OwnedFd) -> Option<Vec<u8>> {
     let name = rustix::fs::readlink(format!("/proc/self/fd/{}", file.as_raw_fd()), Vec::new());
     let name = name.ok()?.into_bytes();
-    (name.starts_with(MEMORY_FOLDER) || name.starts_with(b"/memfd:")).then_some(name)
+    let device = || {
+        let how = AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC;
+        let found = rustix::fs::statx(file, c"", how, StatxFlags::empty()).ok()?;
+        Some(rustix::fs::makedev(found.stx_dev_major, found.stx_dev_minor))
+    };
+    let has_descriptors = name.starts_with(MEMORY_FOLDER) || name.starts_with(b"/memfd:");
+    (has_descriptors && is_memory_file(&name, device)).then_some(name)
 }
 
 fn is_sealed(file: &OwnedFd) -> bool {

@@ -9,7 +9,7 @@ use dunix_wire::mounts::Mark;
 use rustix::fs::{Stat, fstatfs};
 use std::os::fd::AsFd;
 
-/// FUSE, which the tree's volumes are to a node's kernel; guests have no other of this kind.
+/// FUSE, which the tree's volumes are to a node's kernel.
 const TREE: u64 = Mark::FUSE;
 /// Where the kernel tells of processes (proc(5)).
 pub(super) const PROC: u64 = 0x9fa0;
@@ -26,15 +26,15 @@ const OF_A_NODE: [u64; 9] =
 impl Node {
     /// May wait for what a user has mounted for himself.
     pub(super) fn file_system_of(&self, fd: impl AsFd, device: u64) -> Result<u64> {
-        if u32::try_from(self.arena.shown_device(device)).is_ok_and(is_volume_device) {
+        if self.is_trees(device) {
             return Ok(TREE);
         }
         Ok(u64::try_from(fstatfs(fd)?.f_type).unwrap_or(0))
     }
 
-    /// Whether a file is the tree's, and not one of a root that is this host's.
-    pub(crate) fn is_trees(&self, fd: impl AsFd, device: u64) -> Result<bool> {
-        Ok(self.file_system_of(fd, device)? == TREE)
+    /// Whether files with this `st_dev` are the tree's or a volume's: not of a root that is this host's, nor of a user's own server.
+    pub(crate) fn is_trees(&self, device: u64) -> bool {
+        u32::try_from(self.arena.shown_device(device)).is_ok_and(is_volume_device)
     }
 
     /// Whether a file is the one that the tree has by its number, also in a root that is this host's.

@@ -301,7 +301,7 @@ impl Wanted {
             Wanted::File(file, _) => {
                 let stat = fstat(file)?;
                 Ok(node
-                    .is_trees(file, stat.st_dev)?
+                    .is_trees(stat.st_dev)
                     .then_some((SharedName::Mapped(Ino(stat.st_ino)), true)))
             }
             Wanted::Mapping(ino) => Ok(Some((SharedName::Mapped(*ino), true))),

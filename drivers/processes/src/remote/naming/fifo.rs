@@ -98,9 +98,7 @@ impl Node {
     /// The number of a FIFO of the tree that a thread may open so.
     fn check(&self, host_tid: u32, handle: &OwnedFd, flags: OFlags) -> Result<Ino> {
         let stat = fstat(handle)?;
-        if FileType::from_raw_mode(stat.st_mode) != FileType::Fifo
-            || !self.is_trees(handle, stat.st_dev)?
-        {
+        if FileType::from_raw_mode(stat.st_mode) != FileType::Fifo || !self.is_trees(stat.st_dev) {
             return Err(Errno::PROTO);
         }
         let wanted = match flags & OFlags::RWMODE {

@@ -420,7 +420,7 @@ fn claimed_by(call: &DoorbellCall) -> Result<Option<SharedName>> {
 fn socket_of(node: &Node, handle: &OwnedFd) -> Result<SharedName> {
     let stat = fstat(handle)?;
     let is_socket = FileType::from_raw_mode(stat.st_mode) == FileType::Socket;
-    if is_socket && node.is_trees(handle, stat.st_dev)? {
+    if is_socket && node.is_trees(stat.st_dev) {
         Ok(SharedName::Socket(Ino(stat.st_ino)))
     } else {
         Err(Errno::CONNREFUSED)
