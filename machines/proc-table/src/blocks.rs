@@ -414,13 +414,20 @@ impl ProcTable {
         }
     }
 
+    /// A founder that is back knows how far the others have got only by a block that they have granted since: to it, or to one whom it
+    /// has admitted, who has a higher number.
+    fn may_grant(&self) -> bool {
+        let me = self.config.node;
+        me.member() != self.config.founder.member()
+            || self.is_ready()
+            || self.blocks.lessees.values().any(|lessee| *lessee > me)
+    }
+
     /// A death has been settled; `before` was the coordinator until then.
     pub(crate) fn succeed_coordinator(&mut self, dead: NodeId, before: Option<NodeId>) {
         let me = self.config.node;
         if self.coordinator() == Some(me) {
-            // A founder that is back and was granted nothing does not know how far the others have got.
-            let may_grant = self.is_ready() || me.member() != self.config.founder.member();
-            if self.blocks.grant_next.is_none() && may_grant {
+            if self.blocks.grant_next.is_none() && self.may_grant() {
                 let first = self.blocks.greatest_known() + 1 + limits::TAKEOVER_GAP;
                 self.blocks.grant_next = Some(first);
             }

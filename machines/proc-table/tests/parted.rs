@@ -175,3 +175,19 @@ fn a_founder_that_is_deserted_before_it_has_a_block_grants_none() {
     table.handle_timeout(limits::SETTLE_WAIT);
     assert!(!table.is_ready(), "the others may have had its PIDs");
 }
+
+#[test]
+fn a_founder_that_is_deserted_goes_on_from_the_block_of_one_whom_it_has_admitted() {
+    let newcomer = NodeId::of_life(3, 1).unwrap();
+    for (lessee, block, next) in
+        [(newcomer, 70, Some(72 + limits::TAKEOVER_GAP)), (NodeId(3), 2, None)]
+    {
+        let mut table = table_of(NodeId(RETURNED), RETURNED, [NodeId(RETURNED), NodeId(2), lessee]);
+        table.handle_node_down(NOW, NodeId(2));
+        let word = ProcMessage::Settled { dead: NodeId(2), blocks: vec![block] };
+        table.handle_message(NOW, lessee, word);
+        table.handle_node_down(NOW, NodeId(3));
+        table.handle_timeout(limits::SETTLE_WAIT);
+        assert_eq!(table.is_ready().then(|| table.next_block()), next, "after {lessee}");
+    }
+}

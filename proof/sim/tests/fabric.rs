@@ -236,6 +236,10 @@ fn seeds_that_failed() {
     let _ = run(87, Plan { crashes: 4, rare: true, ..slow });
     // A repeated signal followed its receiver from the node that had delivered it.
     let _ = run(1128, Plan { nodes: 8, active: 8, cuts: 3, crashes: 3, rare: true, ..slow });
+    // A founder that was back granted no PIDs, though one whom it had admitted had got some before their granter died.
+    let durable =
+        |nodes| Plan { returns: true, durable: true, pause_us_max: 200_000, ..sleepy(nodes) };
+    let _ = run(362, Plan { crashes: 8, cuts: 2, ..durable(6) });
 }
 
 #[test]
