@@ -123,9 +123,17 @@ impl ProcTable {
         match self.needed {
             Needed::Founder(founder) => ![from, dead, self.config.node].contains(&founder),
             // It may be on its way here. If it has crashed again, its next life says so.
-            Needed::Away { former, .. } => dead.member() == former.member() && dead > former,
+            Needed::Away { .. } => self.is_later_founder(dead),
             Needed::Nobody => false,
         }
+    }
+
+    /// Whether a node is a life of the founder after the last one that was here.
+    pub(crate) fn is_later_founder(&self, node: NodeId) -> bool {
+        let (Needed::Founder(last) | Needed::Away { former: last, .. }) = self.needed else {
+            return false;
+        };
+        node.member() == last.member() && node > last
     }
 
     /// A node that was declared dead is there again: it may not know.

@@ -144,6 +144,7 @@ impl ProcTable {
             }
         } else if self.is_hearsay(from, dead) {
             self.peers.settle_early(dead, from);
+            self.answer_about_unmet_founder(from, dead);
         } else {
             // It died before this node knew it.
             self.mark_dead(dead);
@@ -151,6 +152,16 @@ impl ProcTable {
         }
         self.bury_settled();
         self.answer_early();
+    }
+
+    /// Only the founder's next life confirms the death of one that has not met this node, and that may take long. Dead or not, it has
+    /// left nothing here: who says that it is dead has both words at once.
+    fn answer_about_unmet_founder(&mut self, teller: NodeId, dead: NodeId) {
+        if self.is_later_founder(dead) && !self.is_fenced {
+            for blocks in [self.blocks.leased().collect(), Vec::new()] {
+                self.send(teller, ProcMessage::Settled { dead, blocks });
+            }
+        }
     }
 
     /// The founder will not confirm the deaths of nodes that this one never knew, and others wait for its word of them.

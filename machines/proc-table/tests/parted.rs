@@ -25,15 +25,15 @@ fn fenced(nodes: [u32; 3], founder: u32, waiting: &[u32]) -> Vec<u32> {
         }
         tables.insert(node, table);
     }
-    deliver(tables, is_cut)
+    deliver(&mut tables, is_cut)
 }
 
 /// Returns who is fenced when all is said.
 fn deliver(
-    mut tables: BTreeMap<NodeId, ProcTable>,
+    tables: &mut BTreeMap<NodeId, ProcTable>,
     is_cut: impl Fn(NodeId, NodeId) -> bool,
 ) -> Vec<u32> {
-    while let Some((from, effect)) = poll_effect(&mut tables) {
+    while let Some((from, effect)) = poll_effect(tables) {
         if let Effect::Send { to, message } = effect
             && !is_cut(from, to)
             && let Some(table) = tables.get_mut(&to)
@@ -44,13 +44,18 @@ fn deliver(
     tables.iter().filter(|(_, table)| table.is_fenced()).map(|(node, _)| node.0).collect()
 }
 
-fn table_of(node: NodeId, founder: u32, nodes: [NodeId; 3]) -> ProcTable {
+fn table_of(node: NodeId, founder: u32, nodes: impl IntoIterator<Item = NodeId>) -> ProcTable {
     let mut table = ProcTable::new(TableConfig { node, founder: NodeId(1), needs_founder: true });
     table.founder_is_back(NodeId(founder));
     for peer in nodes {
         table.handle_node_up(NOW, peer);
     }
     table
+}
+
+fn lose_founder(table: &mut ProcTable, life: NodeId) {
+    table.founder_rests(NOW);
+    table.handle_node_down(NOW, life);
 }
 
 fn poll_effect(tables: &mut BTreeMap<NodeId, ProcTable>) -> Option<(NodeId, Effect)> {
@@ -79,21 +84,17 @@ fn who_takes_a_reset_for_the_founder_s_crash_is_told_by_others() {
 #[test]
 fn who_loses_a_founder_that_is_starting_is_fenced_and_nobody_else() {
     let (nodes, founder) = ([1, 2, 3].map(NodeId), NodeId(RETURNED));
-    let lose = |table: &mut ProcTable, life: NodeId| {
-        table.founder_rests(NOW);
-        table.handle_node_down(NOW, life);
-    };
     let link = |table: &mut ProcTable| {
         table.founder_is_back(founder);
         table.handle_node_up(NOW, founder);
     };
     let [mut two, mut three] = [2, 3].map(|node| table_of(NodeId(node), 1, nodes));
-    lose(&mut two, NodeId(1));
-    lose(&mut three, NodeId(1));
+    lose_founder(&mut two, NodeId(1));
+    lose_founder(&mut three, NodeId(1));
     two.handle_message(NOW, NodeId(3), ProcMessage::Settled { dead: NodeId(1), blocks: vec![] });
 
     link(&mut two);
-    lose(&mut two, founder);
+    lose_founder(&mut two, founder);
     assert!(!two.is_fenced(), "it may have crashed again");
     three.handle_message(NOW, NodeId(2), ProcMessage::Settled { dead: founder, blocks: vec![] });
     for table in [&mut two, &mut three] {
@@ -103,8 +104,35 @@ fn who_loses_a_founder_that_is_starting_is_fenced_and_nobody_else() {
         table.handle_table_begun(founder);
     }
     let one = table_of(founder, RETURNED, [RETURNED, 2, 3].map(NodeId));
-    let tables = BTreeMap::from([(founder, one), (NodeId(2), two), (NodeId(3), three)]);
-    assert_eq!(deliver(tables, |_, _| false), [2]);
+    let mut tables = BTreeMap::from([(founder, one), (NodeId(2), two), (NodeId(3), three)]);
+    assert_eq!(deliver(&mut tables, |_, _| false), [2]);
+}
+
+/// That life is linked with one node only. The fourth hears of its end before it has missed the former one.
+#[test]
+fn nobody_waits_for_those_whom_a_life_of_the_founder_has_not_met() {
+    for met in [2, 3].map(NodeId) {
+        let (nodes, founder) = ([1, 2, 3, 4].map(NodeId), NodeId(RETURNED));
+        let mut tables = BTreeMap::new();
+        for node in nodes.into_iter().skip(1) {
+            let mut table = table_of(node, 1, nodes);
+            if node != NodeId(4) {
+                lose_founder(&mut table, NodeId(1));
+            }
+            if node == met {
+                table.founder_is_back(founder);
+                table.handle_node_up(NOW, founder);
+                lose_founder(&mut table, founder);
+            }
+            tables.insert(node, table);
+        }
+        assert_eq!(deliver(&mut tables, |_, _| false), []);
+        lose_founder(tables.get_mut(&NodeId(4)).unwrap(), NodeId(1));
+        assert_eq!(deliver(&mut tables, |_, _| false), []);
+        assert!(tables.values().all(|table| !table.is_settling()), "it has met {met}");
+        let believe = tables.iter().filter(|(_, table)| table.is_declared_dead(founder));
+        assert!(believe.map(|(node, _)| *node).eq([met]), "it may live");
+    }
 }
 
 /// When the deaths of [`bereaved`] are old.

@@ -240,6 +240,8 @@ fn seeds_that_failed() {
     let durable =
         |nodes| Plan { returns: true, durable: true, pause_us_max: 200_000, ..sleepy(nodes) };
     let _ = run(362, Plan { crashes: 8, cuts: 2, ..durable(6) });
+    // A life of the founder ended before it had met one node, whose word of that all others waited for.
+    let _ = run(598, Plan { crashes: 6, ..durable(8) });
 }
 
 #[test]
