@@ -258,6 +258,9 @@ impl World {
     /// A node dies: part of what it has sent still arrives. If its kernel lives, its ends are closed;
     /// if it has lost power, its peers hear nothing any more.
     pub(crate) fn crash(&mut self, dead: NodeId, lost_power: bool) {
+        if dead == self.founder {
+            self.end_newcomers();
+        }
         let Some(node) = self.nodes.remove(&dead) else { return };
         self.truths.cut_off.insert(dead);
         self.truths.dead.insert(dead);

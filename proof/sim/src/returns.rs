@@ -102,6 +102,21 @@ impl World {
         self.nodes.get(&self.founder).is_some_and(|founder| founder.takes_part)
     }
 
+    /// The founder is about to end. A daemon has no table until it has met all whom that names, and gives up if it cannot ask
+    /// (`drivers/transport/src/meet.rs`). Here its table would go on, and take the founder's place among the few that it knows.
+    pub(crate) fn end_newcomers(&mut self) {
+        let founder = self.founder;
+        let others: Vec<NodeId> = self.nodes.keys().copied().filter(|it| *it != founder).collect();
+        for node in &others {
+            self.let_take_part(*node);
+        }
+        for node in others {
+            if !self.nodes[&node].takes_part {
+                self.crash(node, false);
+            }
+        }
+    }
+
     /// A node that is linked with the founder, and with all whom that is linked with, takes part. The founder needs another one for that.
     pub(crate) fn let_take_part(&mut self, node: NodeId) {
         let Some(here) = self.nodes.get(&node).filter(|here| !here.takes_part) else { return };

@@ -242,6 +242,8 @@ fn seeds_that_failed() {
     let _ = run(362, Plan { crashes: 8, cuts: 2, ..durable(6) });
     // A life of the founder ended before it had met one node, whose word of that all others waited for.
     let _ = run(598, Plan { crashes: 6, ..durable(8) });
+    // Of the simulator: two newcomers that had not met when the founder died both took its place.
+    let _ = run(612, Plan { crashes: 8, cuts: 2, ..durable(6) });
 }
 
 #[test]
