@@ -14,7 +14,7 @@ pub struct Checked {
     pub files: usize,
     /// Bytes of all data.
     pub bytes: u64,
-    /// Bytes of a last change that was not written whole: it is as if it had not been begun.
+    /// Bytes of last changes that were not written whole: it is as if they had not been begun.
     pub cut: usize,
     /// Data of files that are no more; they go when the node starts.
     pub left: usize,

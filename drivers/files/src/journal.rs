@@ -26,9 +26,13 @@ use std::{
 /// How long a change that nobody has synced may be lost with the machine.
 pub(crate) const SYNC_EVERY: Duration = Duration::from_secs(5);
 /// The last byte is the version of entries and records.
-const HEADING: &[u8; 16] = b"dunix journal \0\x04";
+const HEADING: &[u8; 16] = b"dunix journal \0\x05";
 /// Earlier ones are read alike.
 const VERSIONS: RangeInclusive<u8> = 1..=HEADING[HEADING.len() - 1];
+/// From this one on entries tell what was [synced](Record::Synced).
+const TELLS_SYNCS: u8 = 5;
+/// The least that a disk writes or leaves.
+const SECTOR_BYTES: usize = 512;
 /// By which entries are found behind damage. Each journal has its own, by chance: records hold bytes of users, which must not pass for entries.
 type Mark = [u8; 4];
 /// Of an entry: its mark, the bytes of its records, and their CRC-32.
@@ -81,8 +85,10 @@ pub(crate) struct Scan {
     pub(crate) is_missing: bool,
     /// Bytes that make no entry.
     pub(crate) damaged: Vec<Range<usize>>,
-    /// The length of a last entry that was not written whole: its change was never acknowledged, or not synced.
+    /// The length of an end that was not written whole: its changes were never acknowledged, or not synced.
     pub(crate) cut: usize,
+    /// That end has whole entries, behind a part that the disk never got.
+    pub(crate) has_hole: bool,
 }
 
 struct State {
@@ -93,6 +99,8 @@ struct State {
     length: u64,
     /// So much of it is on disk for certain.
     synced: u64,
+    /// An entry says that so much is.
+    told: u64,
     /// The length that it can have without asking for more room.
     room: u64,
     /// Its length when it was begun.
@@ -127,7 +135,7 @@ impl Journal {
     pub(crate) fn read(directory: &Path, take: impl FnMut(Record)) -> io::Result<Scan> {
         let scan = Journal::scan(directory, take)?;
         if scan.cut > 0 {
-            tracing::info!(bytes = scan.cut, "the last change was not written whole");
+            tracing::info!(bytes = scan.cut, "the last changes were not written whole");
         }
         let path = path(directory);
         for Range { start, end } in &scan.damaged {
@@ -163,22 +171,32 @@ impl Journal {
             other => other?,
         };
         let version = bytes.strip_prefix(&HEADING[..HEADING.len() - 1]).and_then(<[u8]>::first);
-        if !version.is_some_and(|version| VERSIONS.contains(version)) {
+        let Some(&version) = version.filter(|version| VERSIONS.contains(version)) else {
             let what = format!("{} is no journal of this version", path.display());
             return Err(io::Error::new(io::ErrorKind::InvalidData, what));
-        }
+        };
         // The first entry was written whole.
         let (mut at, mut mark) = (HEADING.len(), &[][..]);
         while at < bytes.len() {
             if let Some((records, length)) = entry(&bytes[at..]) {
-                records.into_iter().for_each(&mut take);
+                records
+                    .into_iter()
+                    .filter(|it| !matches!(it, Record::Synced(_)))
+                    .for_each(&mut take);
                 mark = &bytes[at..at + size_of::<Mark>()];
                 at += length;
                 continue;
             }
-            let is_entry = |rest: &[u8]| rest.starts_with(mark) && entry(rest).is_some();
-            let next = (at + 1..bytes.len()).find(|next| is_entry(&bytes[*next..]));
-            let Some(next) = next else {
+            let mut later = (at + 1..bytes.len())
+                .filter(|next| bytes[*next..].starts_with(mark))
+                .filter_map(|next| Some((next, entry(&bytes[next..])?.0)))
+                .peekable();
+            let next = later.peek().map(|(next, _)| *next);
+            let covers = |it: &Record| matches!(*it, Record::Synced(end) if end > at as u64);
+            scan.has_hole = version >= TELLS_SYNCS
+                && next.is_some_and(|next| lacks_sector(&bytes, at..next))
+                && !later.any(|(_, records)| records.iter().any(covers));
+            let Some(next) = next.filter(|_| !scan.has_hole) else {
                 scan.cut = bytes.len() - at;
                 break;
             };
@@ -227,6 +245,10 @@ impl Journal {
         if records.iter().any(is_listing) && !state.make_room(entry.len() as u64 + REQUEST_BYTES) {
             let rest = state.without_listings(records);
             entry = if rest.is_empty() { Vec::new() } else { encode(state.mark, &rest) };
+        }
+        if state.told < state.synced && !entry.is_empty() {
+            state.told = state.synced;
+            entry = [encode(state.mark, &[Record::Synced(state.told)]), entry].concat();
         }
         state.unwritten.extend(entry);
         let end = state.end();
@@ -407,8 +429,9 @@ impl State {
             let some: Vec<Record> = records.by_ref().take(RECORDS_AT_ONCE).collect();
             file.write_all(&encode(mark, &some))?;
         }
-        // Damage to the last entry looks like a change that was cut off.
-        file.write_all(&encode(mark, &[]))?;
+        // Damage to the last entry looks like a change that was cut off. Nobody reads the file before it is synced.
+        let told = file.stream_position()?;
+        file.write_all(&encode(mark, &[Record::Synced(told)]))?;
         let mut file = file.into_inner()?;
         let length = file.stream_position()?;
         // What an earlier attempt has left.
@@ -426,6 +449,7 @@ impl State {
             mark,
             length,
             synced: length,
+            told,
             room: 0,
             begun: length,
             unwritten: Vec::new(),
@@ -449,6 +473,13 @@ impl State {
 fn is_listing(record: &Record) -> bool {
     use Record::{Followed, Listed, Ordered, Stamped};
     matches!(record, Listed { .. } | Followed { .. } | Ordered { .. } | Stamped { .. })
+}
+
+/// Whether a part that makes no entry has a sector with nothing of it.
+fn lacks_sector(bytes: &[u8], part: Range<usize>) -> bool {
+    let ends = ((part.start + 1).next_multiple_of(SECTOR_BYTES)..=part.end).step_by(SECTOR_BYTES);
+    let mut sectors = ends.map(|end| &bytes[part.start.max(end - SECTOR_BYTES)..end]);
+    sectors.any(|sector| sector.iter().all(|byte| *byte == 0))
 }
 
 fn path(directory: &Path) -> PathBuf {
@@ -529,6 +560,35 @@ mod tests {
         fs::write(path(directory.path()), &bytes[..bytes.len() - 1]).unwrap();
         let scan = Journal::scan(directory.path(), |record| panic!("{record:?}")).unwrap();
         assert!(scan.cut > 0 && scan.damaged.is_empty());
+    }
+
+    /// Whichever sector is empty: a loss of power may leave it so if it was not synced, else only a bad disk.
+    #[test]
+    fn nothing_counts_behind_a_hole_in_what_was_not_synced() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = path(directory.path());
+        let gone = |numbers: Range<u64>| numbers.map(|ino| Record::Gone(Ino(ino)));
+        let journal = Journal::begin(directory.path(), Writing::AtOnce, || gone(0..600)).unwrap();
+        let append = |numbers| gone(numbers).for_each(|it| journal.append(&[it], Ino::ROOT));
+        append(600..700);
+        journal.sync(|_| ()).unwrap();
+        let synced = fs::read(&path).unwrap().len();
+        append(700..900);
+        let whole = fs::read(&path).unwrap();
+        for end in (2 * SECTOR_BYTES..whole.len() - SECTOR_BYTES).step_by(SECTOR_BYTES) {
+            let start = end - SECTOR_BYTES;
+            let mut bytes = whole.clone();
+            bytes[if end > synced { start.max(synced) } else { start }..end].fill(0);
+            fs::write(&path, bytes).unwrap();
+            let mut left = Vec::new();
+            let scan = Journal::scan(directory.path(), |record| left.push(record)).unwrap();
+            assert_eq!((scan.has_hole, scan.damaged.is_empty()), (end > synced, end > synced));
+            if scan.has_hole {
+                assert!(left.len() >= 700 && gone(0..left.len() as u64).eq(left), "to {end}");
+            } else {
+                assert_eq!(left.last(), Some(&Record::Gone(Ino(899))), "to {end}");
+            }
+        }
     }
 
     #[test]

@@ -84,7 +84,8 @@ fn read(volume: VolumeId, upper: &Path) -> io::Result<(Restoring, Answered)> {
         }
         record => restoring.add(record),
     })?;
-    if scan.is_missing || !scan.damaged.is_empty() {
+    // What looks like a hole may be damage to the last sync, of which no entry tells.
+    if scan.is_missing || scan.has_hole || !scan.damaged.is_empty() {
         let objects = crate::objects::list(upper)?.into_iter().map(|(ino, _)| ino);
         if let Some(name) = restoring.mend(objects, now()) {
             tracing::error!("files have lost their names, and are in /{}", name.escape_ascii());

@@ -52,6 +52,8 @@ pub enum Record {
     AwaitsName(Ino),
     /// Which file of the lower is open by this number; `None`: none any more.
     Stamped { ino: Ino, stamp: Option<Stamp> },
+    /// So many bytes of the journal were on disk before this. The journal wants to know; the tree does not.
+    Synced(u64),
 }
 
 /// Names in one [`Record::Listed`].
@@ -408,7 +410,8 @@ impl Restoring {
             Record::Inode(_)
             | Record::Name { .. }
             | Record::Listed { .. }
-            | Record::Answered { .. } => {}
+            | Record::Answered { .. }
+            | Record::Synced(_) => {}
         }
     }
 

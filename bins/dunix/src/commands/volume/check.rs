@@ -64,7 +64,7 @@ fn tell(directory: &Path, checked: &Checked) -> io::Result<()> {
     }
     let Checked { directories, files, bytes, cut, left, faults } = checked;
     if *cut > 0 {
-        writeln!(stdout, "the last change was not written whole, and counts as not made")?;
+        writeln!(stdout, "the last changes were not written whole, and count as not made")?;
     }
     if *left > 0 {
         writeln!(stdout, "data of {left} removed files go when the node starts")?;
