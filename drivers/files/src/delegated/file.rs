@@ -13,6 +13,8 @@ use std::time::{Duration, Instant};
 /// How long a file is not claimed again that others have wanted; twice as long each time, so that it does not go to and fro.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
+/// A claim that has lasted so long was worth its recall: the next pause is the shortest again.
+const WORTH_FROM: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
 pub(super) struct OpenFile {
@@ -44,25 +46,29 @@ enum Standing {
     Shared,
     /// By a handle, at a tick.
     Claimed(u64, u64),
-    /// By a handle.
-    Own(u64),
+    /// By a handle, since then.
+    Own(u64, Instant),
 }
 
 impl OpenFile {
     /// One that was granted when it was made.
     pub(super) fn own(handle: u64, owner: u32) -> OpenFile {
-        OpenFile { standing: Standing::Own(handle), owner: Some(owner), ..OpenFile::default() }
+        OpenFile {
+            standing: Standing::Own(handle, Instant::now()),
+            owner: Some(owner),
+            ..OpenFile::default()
+        }
     }
 
     pub(super) fn is_own(&self) -> bool {
-        matches!(self.standing, Standing::Own(_))
+        matches!(self.standing, Standing::Own(..))
     }
 
     /// The handle by which this node has it, or may be about to hear so.
     pub(super) fn claimed_by(&self) -> Option<u64> {
         match self.standing {
             Standing::Shared => None,
-            Standing::Claimed(handle, _) | Standing::Own(handle) => Some(handle),
+            Standing::Claimed(handle, _) | Standing::Own(handle, _) => Some(handle),
         }
     }
 
@@ -82,7 +88,7 @@ impl OpenFile {
     pub(super) fn answered(&mut self, tick: u64, is_granted: bool) {
         match self.standing {
             Standing::Claimed(handle, at) if at == tick && is_granted => {
-                self.standing = Standing::Own(handle);
+                self.standing = Standing::Own(handle, Instant::now());
             }
             Standing::Claimed(_, at) if at == tick => self.give_up(),
             _ => {}
@@ -98,9 +104,12 @@ impl OpenFile {
 
     /// It is everybody's, and stays so for a while.
     pub(super) fn give_up(&mut self) {
-        self.standing = Standing::Shared;
-        self.pause = (self.pause * 2).clamp(PAUSE_MIN, PAUSE_MAX);
-        self.claim_from = Some(Instant::now() + self.pause);
+        let now = Instant::now();
+        self.pause = match std::mem::take(&mut self.standing) {
+            Standing::Own(_, since) if now >= since + WORTH_FROM => PAUSE_MIN,
+            _ => (self.pause * 2).clamp(PAUSE_MIN, PAUSE_MAX),
+        };
+        self.claim_from = Some(now + self.pause);
     }
 
     pub(super) fn close(&mut self, handle: u64) {
@@ -108,5 +117,22 @@ impl OpenFile {
         if self.claimed_by() == Some(handle) {
             self.standing = Standing::Shared;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pauses_grow_only_while_claims_are_brief() {
+        let mut file = OpenFile::default();
+        let pauses = [0, 0, 0, 1, 1, 0].map(|times| {
+            file.standing =
+                Standing::Own(1, Instant::now() + PAUSE_MAX - times * (PAUSE_MAX + WORTH_FROM));
+            file.give_up();
+            file.pause.as_millis()
+        });
+        assert_eq!(pauses, [20, 40, 80, 20, 20, 40]);
     }
 }
