@@ -512,6 +512,9 @@ impl Files {
                     tree.returned(from, numbers);
                 }
             }
+            Ok((FileNotice::Behind(micros), _)) => {
+                self.0.watches.slow_down(from, Duration::from_micros(micros.into()));
+            }
             Ok((FileNotice::Unwatch, _)) => self.0.watches.end(from),
             Ok((FileNotice::Forgotten(life), _)) => {
                 if let Some(authority) = self.0.authority.as_ref().filter(|_| life == self.0.me) {

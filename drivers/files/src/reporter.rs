@@ -42,7 +42,7 @@ use std::{
     path::{Path, PathBuf},
     sync::{
         Arc, Mutex, MutexGuard, Weak,
-        atomic::{AtomicBool, AtomicU32, Ordering},
+        atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering},
         mpsc::{Receiver, SyncSender, TrySendError, sync_channel},
     },
     time::{Duration, Instant},
@@ -50,6 +50,12 @@ use std::{
 
 /// So many news wait at most; the kernel, too, forgets those that nobody reads (`max_queued_events`).
 const NEWS_MAX: usize = 16384;
+/// From so many on the authority is told that this node is [behind](FileNotice::Behind).
+const BEHIND_FROM: usize = NEWS_MAX / 8;
+/// It is told again with each so many that come.
+const BEHIND_EVERY: usize = 16;
+/// What changes wait for each further one that waits here, in microseconds: 57 ms at most.
+const PAUSE_MICROS: usize = 4;
 /// How often it is looked whether anybody here still watches anything.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 /// How often threads that did not start are tried again at most; news are dropped meanwhile.
@@ -73,6 +79,10 @@ pub(crate) struct Reporter {
     is_looked_up: AtomicBool,
     /// Whether news were ever dropped, which is said once.
     has_dropped: AtomicBool,
+    /// How many news have come.
+    heard: AtomicUsize,
+    /// Each of those that wait has it, too.
+    waiting: Arc<()>,
     /// With when its threads were started.
     queue: Mutex<Option<(SyncSender<Queued>, Instant)>>,
     /// Held while something is reported.
@@ -82,7 +92,10 @@ pub(crate) struct Reporter {
 
 /// What waits for its turn.
 enum Queued {
-    News(News),
+    News {
+        news: Box<News>,
+        _waiting: Arc<()>,
+    },
     /// To be done when all before it is reported.
     Then(Box<dyn FnOnce() + Send>),
 }
@@ -115,7 +128,12 @@ impl Files {
             return;
         };
         self.end_watches(&mount);
-        mount.reporter.enqueue(Instant::now(), Queued::News(news), |news| {
+        if let Some(micros) = mount.reporter.count_news() {
+            self.tell_authority(&FileNotice::Behind(micros));
+        }
+        let queued =
+            Queued::News { news: Box::new(news), _waiting: mount.reporter.waiting.clone() };
+        mount.reporter.enqueue(Instant::now(), queued, |news| {
             let (mount, viewpoint) = (Arc::downgrade(&mount), viewpoint.clone());
             let run = move || {
                 if let Err(error) = report_all(&mount, &viewpoint, &news) {
@@ -167,6 +185,13 @@ impl Reporter {
 
     fn queue(&self) -> MutexGuard<'_, Option<(SyncSender<Queued>, Instant)>> {
         lock(&self.queue)
+    }
+
+    /// One more has come. Returns how many microseconds changes are to wait, if it is time to say so.
+    fn count_news(&self) -> Option<u16> {
+        let is_due = self.heard.fetch_add(1, Ordering::Relaxed).is_multiple_of(BEHIND_EVERY);
+        let beyond = Arc::strong_count(&self.waiting).checked_sub(BEHIND_FROM)?;
+        is_due.then(|| u16::try_from(beyond * PAUSE_MICROS).unwrap_or(u16::MAX))
     }
 
     /// Has something wait for its turn. `start` is given a new queue if nobody receives from the last.
@@ -324,7 +349,7 @@ fn report_all(
     let mut next = None;
     while let Some(queued) = next.take().or_else(|| queue.recv().ok()) {
         let news = match queued {
-            Queued::News(news) => news,
+            Queued::News { news, .. } => *news,
             Queued::Then(then) => {
                 then();
                 continue;
@@ -332,7 +357,9 @@ fn report_all(
         };
         let Some(mount) = mount.upgrade() else { break };
         // What is repeated is reported once, as the kernel does.
-        next = queue.try_iter().find(|other| !matches!(other, Queued::News(same) if *same == news));
+        next = queue
+            .try_iter()
+            .find(|other| !matches!(other, Queued::News { news: same, .. } if **same == news));
         let _turn = mount.reporter.turn();
         mount.reporter.thread.store(number, Ordering::Relaxed);
         let attempt = |news: &News| {

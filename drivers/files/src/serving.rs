@@ -74,6 +74,9 @@ impl Files {
     ) {
         let files = self.clone();
         self.0.runtime.spawn(async move {
+            if let Some(pause) = files.0.watches.pause_of(question.from, &question.request) {
+                tokio::time::sleep(pause).await;
+            }
             if files.changes_running(&question.request).await {
                 return done(FileAnswer::of(Err(Errno::ETXTBSY)), Vec::new());
             }

@@ -7,6 +7,9 @@
 //! The changes of a name take [`Turns`], and the [`Outbox`] keeps their news in that order.
 //! Who watches a file has its directory watched. Nobody says when he is done: a node whose processes watch nothing any more
 //! says so when it hears something ([`FileNotice::Unwatch`]).
+//!
+//! No call has a kernel say that events were lost, so a node that is [behind](FileNotice::Behind) slows down those who make news. It does not stop them:
+//! they may hold the lock of a directory that their own node needs for its news.
 
 use crate::{
     Files,
@@ -28,7 +31,7 @@ use std::{
         Mutex, MutexGuard,
         atomic::{AtomicBool, Ordering},
     },
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 /// So many directories are watched; of others nobody hears.
@@ -43,6 +46,8 @@ const NAMES_MAX: usize = 16;
 const LISTING_BYTES: u32 = 32 << 10;
 /// So long a change waits for another of the same name; then their news may come in any order.
 const TURN_WITHIN: Duration = Duration::from_secs(2);
+/// So long a node counts as behind when it has said so.
+const BEHIND_FOR: Duration = Duration::from_secs(1);
 
 /// The watched directories of a volume.
 #[derive(Default)]
@@ -63,6 +68,8 @@ struct Table {
     added: usize,
     /// Where the files of these directories are; the first name stands for the others.
     files: HashMap<Ino, Vec<(Ino, Name)>>,
+    /// What changes wait for nodes that are behind, and until when.
+    pauses: BTreeMap<NodeId, (Duration, Instant)>,
 }
 
 /// What is about to happen, and who is to hear of it.
@@ -213,6 +220,19 @@ impl Watches {
         matches!(request, FileRequest::Watch { .. })
             || self.is_found_watched(request)
             || self.draft(from, request).is_some()
+    }
+
+    /// A node is behind: what it is to hear of waits so long.
+    pub(crate) fn slow_down(&self, node: NodeId, pause: Duration) {
+        self.lock().pauses.insert(node, (pause, Instant::now() + BEHIND_FOR));
+    }
+
+    /// How long a request waits for those who are to hear of it.
+    pub(crate) fn pause_of(&self, from: NodeId, request: &FileRequest) -> Option<Duration> {
+        let hearers = self.draft(from, request)?.hearers;
+        let (pauses, now) = (&mut self.lock().pauses, Instant::now());
+        pauses.retain(|_, (_, until)| now < *until);
+        hearers.iter().filter_map(|node| Some(pauses.get(node)?.0)).max()
     }
 
     /// Whether any of these is a directory that is watched.

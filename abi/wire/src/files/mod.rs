@@ -688,6 +688,8 @@ pub enum FileNotice {
     Unleased(Ino, FileLease),
     /// To the authority: the node has told all about the directory with these [numbers](OwnDirectory::numbers), and has it no more.
     Returned(Ino),
+    /// To the authority: the node is behind with [news](FileNotice::News). What makes more is to wait for so many microseconds.
+    Behind(u16),
 }
 
 /// Encodes a header and appends its payload.

@@ -475,6 +475,9 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("watchers_that_are_outrun_miss_no_name", |lab| {
         same_here(lab, include_str!("outrun.py"), "")
     }),
+    Scenario::long("watchers_that_are_flooded_miss_no_file", |lab| {
+        same_here(lab, include_str!("flooded.py"), "")
+    }),
     Scenario::new("reports_to_watchers_spare_what_has_got_the_name", |lab| {
         same_here(lab, include_str!("remade.py"), "")
     }),
