@@ -104,11 +104,17 @@ impl Node {
 
     /// A thread of a host process has waited for another node.
     pub(crate) fn has_waited(&self, host_tid: u32, of: NodeId, waited: Duration) {
+        let count = questions(waited, self.distance(of));
         self.with(|state, _| {
             if let Some(caller) = state.caller(host_tid) {
-                state.count_questions(caller.pid, of, questions(waited));
+                state.count_questions(caller.pid, of, count);
             }
         });
+    }
+
+    /// The shortest round trip to a node; none while that is not known.
+    fn distance(&self, to: NodeId) -> Duration {
+        self.mesh.as_ref().and_then(|mesh| mesh.distance(to)).unwrap_or_default()
     }
 }
 
@@ -361,7 +367,7 @@ impl Balance {
         let now = Instant::now();
         let is_open = |to: NodeId| to != node.id && node.policy.takes_programs(to);
         for ((pid, to), questions) in asked.into_iter().filter(|((_, to), _)| is_open(*to)) {
-            let recent = waits(questions.all);
+            let recent = waits(questions.all, node.distance(to));
             let wanted = before.get(&(pid, to)).map_or(recent, |before| *before + recent);
             self.waited.insert((pid, to), wanted);
             let found = node.look(|state| {

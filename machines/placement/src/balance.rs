@@ -62,19 +62,19 @@ pub fn serves(user: Duration, system: Duration) -> bool {
     system * SERVING_PART >= user + system
 }
 
-/// How long a question to another node takes on average: a wake here and one there, twice, with the way in between.
+/// How long a question to another node takes on average, beside its way: a wake here and one there, twice.
 const QUESTION: Duration = Duration::from_micros(500);
 
-/// How long a process has waited for the answers to so many questions to another node.
+/// How long a process has waited for the answers to so many questions to a node, a round trip to which takes `distance`.
 #[must_use]
-pub fn waits(questions: u32) -> Duration {
-    QUESTION * questions
+pub fn waits(questions: u32, distance: Duration) -> Duration {
+    (QUESTION + distance).saturating_mul(questions)
 }
 
-/// As how many questions to another node such a wait counts.
+/// As how many questions to that node such a wait counts.
 #[must_use]
-pub fn questions(waited: Duration) -> u32 {
-    u32::try_from(waited.as_micros().div_ceil(QUESTION.as_micros())).unwrap_or(u32::MAX)
+pub fn questions(waited: Duration, distance: Duration) -> u32 {
+    u32::try_from(waited.as_micros().div_ceil(waits(1, distance).as_micros())).unwrap_or(u32::MAX)
 }
 
 /// Whether a process is to go to the node that it asks, about files or descriptors that are there: it waits for answers as long as others
@@ -162,6 +162,7 @@ fn cost(load: &NodeLoad, processes: u32, resident_mib: u32) -> Duration {
 mod tests {
     use super::*;
 
+    const NEAR: Duration = Duration::ZERO;
     const BUSY: NodeLoad = NodeLoad {
         runnable_centi: 400,
         yielding_centi: 0,
@@ -210,7 +211,7 @@ mod tests {
     #[test]
     fn who_waits_for_answers_half_of_the_time_goes_there() {
         let asks = |in_round, before| {
-            let (recent, wanted) = (waits(in_round), waits(in_round + before));
+            let (recent, wanted) = (waits(in_round, NEAR), waits(in_round + before, NEAR));
             follows(&BUSY, &Candidate { recent, wanted, ..worker(1) }, true)
         };
         assert!(asks(500, 1000));
@@ -219,8 +220,18 @@ mod tests {
     }
 
     #[test]
+    fn who_does_nothing_but_ask_goes_there_however_far_it_is() {
+        for distance in [0, 1, 10, 100].map(Duration::from_millis) {
+            let asked = questions(BALANCE_ROUND, distance);
+            let (recent, wanted) = (waits(asked, distance), waits(2 * asked, distance));
+            assert!(recent >= BALANCE_ROUND && asked as u128 * distance.as_millis() < 510);
+            assert!(follows(&BUSY, &Candidate { recent, wanted, ..worker(1) }, true));
+        }
+    }
+
+    #[test]
     fn fewer_questions_are_enough_on_a_busy_node() {
-        let one = Candidate { recent: waits(200), wanted: waits(1000), ..worker(1) };
+        let one = Candidate { recent: waits(200, NEAR), wanted: waits(1000, NEAR), ..worker(1) };
         assert!(follows(&BUSY, &one, false));
         assert!(!follows(&NodeLoad { runnable_centi: 100, ..BUSY }, &one, false));
     }

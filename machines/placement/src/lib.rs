@@ -120,7 +120,7 @@ pub fn yielding_centi(nice: i8) -> u32 {
 /// most. That is more than it takes, because all who ask wait longer for each program that runs there.
 #[must_use]
 pub fn serving_programs(questions_per_second: u32, cpus_centi: u32) -> u32 {
-    let busy_centi = waits(questions_per_second).as_millis() / 10;
+    let busy_centi = waits(questions_per_second, core::time::Duration::ZERO).as_millis() / 10;
     let sixths = busy_centi * 6 / u128::from(cpus_centi.max(1));
     u32::try_from(sixths).unwrap_or(u32::MAX).min(3)
 }
