@@ -55,7 +55,7 @@ fn what_computes_is_spread_evenly_and_then_stays() {
     assert!(is_even_again);
 }
 
-/// A program leaves a busy node, unless those there give way to it or it has chosen that node's CPUs.
+/// A program leaves a busy node, unless those there give way to it, it has chosen that node's CPUs, or it reads a process substitution.
 #[test]
 fn placement_goes_by_nice_and_affinity() {
     const COMPUTES: &str = "while :; do :; done";
@@ -81,7 +81,8 @@ fn placement_goes_by_nice_and_affinity() {
             || listed(&lab.name, COMPUTES, "cpu_ms").into_values().filter(|ms| *ms > 100);
         let are = |count| wait_until(Duration::from_secs(30), || computing().count() == count);
         assert!(are(4));
-        let found = [&["env"][..], &["nice"], &["taskset", "-c", "0"]].map(stays);
+        let substitutes = ["bash", "-c", r#""$@" <(:); :"#, "-"];
+        let found = [&["env"][..], &["nice"], &["taskset", "-c", "0"], &substitutes].map(stays);
         for guest in &mut guests {
             guest.kill().unwrap();
             guest.wait().unwrap();
@@ -94,8 +95,8 @@ fn placement_goes_by_nice_and_affinity() {
     assert_eq!(lab.end(), 0);
     // The only CPU is no choice.
     let has_choice = std::thread::available_parallelism().unwrap().get() > 1;
-    assert_eq!(usual, [false, false, has_choice]);
-    assert_eq!(nice, [true, false, true]);
+    assert_eq!(usual, [false, false, has_choice, true]);
+    assert_eq!(nice, [true, false, true, true]);
 }
 
 /// Workers that wait for their first job for longer than their node looks at new children.

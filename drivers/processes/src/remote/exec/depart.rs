@@ -1,7 +1,7 @@
 //! The source's side of a remote exec, and of a root that starts elsewhere.
 
 use crate::call::{Caller, DoorbellCall, errno_of};
-use crate::config::{Decision, Departure, PlaceQuestion, Placement};
+use crate::config::{Decision, Departure, PlaceQuestion, PlaceWish, Placement};
 use crate::host::Status;
 use crate::moving::treatment_of;
 use crate::node::{Node, Ticket};
@@ -14,9 +14,12 @@ use dunix_linux::guest_memory::GuestMemory;
 use dunix_linux::shortage::or_nothing;
 use dunix_linux::{Errno, identity};
 use dunix_wire::Topic;
-use dunix_wire::processes::image::{ARGUMENT_BYTES_MAX, REASON_BYTES_MAX};
+use dunix_wire::processes::image::{
+    ARGUMENT_BYTES_MAX, DescriptorKind, REASON_BYTES_MAX, RemoteKind,
+};
 use dunix_wire::processes::{
-    ExecImage, ProcessRecord, ProcessesAnswer, ProcessesCall, Rusage, StartStep, Treatment,
+    DescriptorImage, ExecImage, ProcessRecord, ProcessesAnswer, ProcessesCall, Rusage, StartStep,
+    Treatment,
 };
 use std::sync::Arc;
 use std::time::Duration;
@@ -210,6 +213,9 @@ impl Node {
             Ok::<_, NotGone>((capture.run()?, image))
         });
         let (offer, mut image) = described.await.unwrap_or(Err(Errno::IO.into()))?;
+        if !must && ticket.wish == PlaceWish::Policy {
+            self.check_named_pipes(&image.argv, &offer.descriptors)?;
+        }
         flushed.await;
         image.must = must;
         image.place = ticket.wish.flags();
@@ -240,6 +246,22 @@ impl Node {
         self.when_closed(closing, move || drop(remainder));
         self.counts.count_exec_elsewhere();
         Ok(())
+    }
+
+    /// Refuses who is about to read a pipe of this node by calls from afar, as in `diff <(a) <(b)`: the shell keeps those ends, so they get no relays.
+    fn check_named_pipes(
+        &self,
+        argv: &[Vec<u8>],
+        descriptors: &[DescriptorImage],
+    ) -> Result<(), Unmovable> {
+        let is_called = |it: &&DescriptorImage| matches!(it.kind, DescriptorKind::Remote { home, what: RemoteKind::Pipe, .. } if home == self.id);
+        let is_named = |fd: &i32| {
+            let ending = format!("/fd/{fd}");
+            argv.iter().any(|argument| argument.ends_with(ending.as_bytes()))
+        };
+        let what = "a pipe that an argument names, and that others have too";
+        let named = descriptors.iter().filter(is_called).map(|it| it.fd).find(is_named);
+        named.map_or(Ok(()), |fd| Err(Unmovable::Descriptor { fd, what }))
     }
 
     /// Hands a process over: from the answer on it lives there. `last_look` runs when no signal
