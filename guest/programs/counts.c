@@ -108,7 +108,7 @@ static void writes(void) {
     reads(&r, master, 65536); begin(); all_read("write to a terminal", &r, write(slave, data, 65536));
     t.c_cc[VMIN] = 0; t.c_cc[VTIME] = 3;
     tcsetattr(slave, TCSANOW, &t);
-    begin(); ended("read with VTIME", read(slave, copy, 10), 0, 299);
+    begin_at_tick(); ended("read with VTIME", read(slave, copy, 10), 0, 299);
     (void)!write(master, "abc", 3);
     begin(); ended("read with VTIME that finds", read(slave, copy, 10), 3, 0);
     close(master); close(slave); close(net[0]); close(net[1]);
@@ -177,33 +177,33 @@ static void limits(void) {
     struct iovec v = {&c, 1};
     struct msghdr m = {0};
     m.msg_iov = &v; m.msg_iovlen = 1;
-    begin(); fails("recv, limited", recv(s[1], &c, 1, 0), EAGAIN, 89);
-    begin(); fails("read, limited", read(net[1], &c, 1), EAGAIN, 89);
-    begin(); fails("readv, limited", readv(net[1], &v, 1), EAGAIN, 89);
-    begin(); fails("recvmsg, limited", recvmsg(s[1], &m, 0), EAGAIN, 89);
+    begin_at_tick(); fails("recv, limited", recv(s[1], &c, 1, 0), EAGAIN, 89);
+    begin_at_tick(); fails("read, limited", read(net[1], &c, 1), EAGAIN, 89);
+    begin_at_tick(); fails("readv, limited", readv(net[1], &v, 1), EAGAIN, 89);
+    begin_at_tick(); fails("recvmsg, limited", recvmsg(s[1], &m, 0), EAGAIN, 89);
     (void)!write(s[0], "ab", 2);
-    begin(); ended("recv of all, limited", recv(s[1], copy, 10, MSG_WAITALL), 2, 89);
-    begin();
+    begin_at_tick(); ended("recv of all, limited", recv(s[1], copy, 10, MSG_WAITALL), 2, 89);
+    begin_at_tick();
     long sent = send(s[0], data, MANY, 0);
     say("send, limited", sent > 0 && sent < MANY && now_ms() - started >= 89);
-    begin(); fails("send when full, limited", send(s[0], data, MANY, 0), EAGAIN, 89);
-    begin(); sent = write(net[0], data, MANY);
-    while (sent == MANY) { begin(); sent = write(net[0], data, MANY); }
+    begin_at_tick(); fails("send when full, limited", send(s[0], data, MANY, 0), EAGAIN, 89);
+    begin_at_tick(); sent = write(net[0], data, MANY);
+    while (sent == MANY) { begin_at_tick(); sent = write(net[0], data, MANY); }
     say("write, limited", sent > 0 && now_ms() - started >= 89);
     int d[2];
     socketpair(AF_UNIX, SOCK_DGRAM, 0, d);
     setsockopt(d[0], SOL_SOCKET, SO_SNDTIMEO, &span, sizeof span);
     while (send(d[0], "x", 1, MSG_DONTWAIT) == 1) {}
-    begin(); fails("send of a datagram, limited", send(d[0], "x", 1, 0), EAGAIN, 89);
+    begin_at_tick(); fails("send of a datagram, limited", send(d[0], "x", 1, 0), EAGAIN, 89);
     struct sockaddr_in name = {AF_INET, 0, {htonl(INADDR_LOOPBACK)}, {0}};
     int listener = socket(AF_INET, SOCK_STREAM, 0), udp = socket(AF_INET, SOCK_DGRAM, 0);
     bind(listener, (void *)&name, sizeof name);
     listen(listener, 1);
     setsockopt(listener, SOL_SOCKET, SO_RCVTIMEO, &span, sizeof span);
-    begin(); fails("accept, limited", accept(listener, 0, 0), EAGAIN, 89);
+    begin_at_tick(); fails("accept, limited", accept(listener, 0, 0), EAGAIN, 89);
     bind(udp, (void *)&name, sizeof name);
     setsockopt(udp, SOL_SOCKET, SO_RCVTIMEO, &span, sizeof span);
-    begin(); fails("recvfrom, limited", recvfrom(udp, &c, 1, 0, 0, 0), EAGAIN, 89);
+    begin_at_tick(); fails("recvfrom, limited", recvfrom(udp, &c, 1, 0, 0, 0), EAGAIN, 89);
     close(listener); close(udp); close(s[0]); close(s[1]); close(net[0]); close(net[1]); close(d[0]); close(d[1]);
 }
 

@@ -14,12 +14,15 @@
 enum { LATE_MS = 4000 };
 static double started;
 
-static inline double now_ms(void) {
+static inline double ms_of(clockid_t clock) {
     struct timespec t;
-    clock_gettime(CLOCK_MONOTONIC, &t);
+    clock_gettime(clock, &t);
     return t.tv_sec * 1e3 + t.tv_nsec / 1e6;
 }
+static inline double now_ms(void) { return ms_of(CLOCK_MONOTONIC); }
 static inline void begin(void) { errno = 0; started = now_ms(); }
+// Limits of sockets and terminals count from the kernel's last tick, which is long ago if the processor that counts them stands still.
+static inline void begin_at_tick(void) { errno = 0; started = ms_of(CLOCK_MONOTONIC_COARSE); }
 
 static inline void say(const char *what, int good) { printf("%-36s %s\n", what, good ? "ok" : "FAILED"); fflush(stdout); }
 
