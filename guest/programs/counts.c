@@ -207,8 +207,7 @@ static void limits(void) {
     close(listener); close(udp); close(s[0]); close(s[1]); close(net[0]); close(net[1]); close(d[0]); close(d[1]);
 }
 
-static int listener;
-static void accept_one(void *arg) { (void)arg; close(accept(listener, 0, 0)); }
+static void accept_one(void *listener) { close(accept((intptr_t)listener, 0, 0)); }
 static struct sockaddr_un unix_name = {AF_UNIX, {0}};
 static socklen_t unix_bytes = sizeof unix_name;
 static void call_in(void *arg) {
@@ -220,22 +219,17 @@ static void call_in(void *arg) {
 static void connections(void) {
     struct sockaddr_in name = {AF_INET, 0, {htonl(INADDR_LOOPBACK)}, {0}};
     socklen_t bytes = sizeof name;
-    int fds[8], waited = 0;
-    listener = socket(AF_INET, SOCK_STREAM, 0);
+    intptr_t listener = socket(AF_INET, SOCK_STREAM, 0);
     bind(listener, (void *)&name, sizeof name);
     getsockname(listener, (void *)&name, &bytes);
     listen(listener, 0);
     // The second or third connection waits for room; it comes with a retransmission after a second.
-    for (int i = 0; i < 3; i++) later(300 + 300 * i, accept_one, 0);
+    begin();
+    for (int i = 0; i < 3; i++) later(300 + 300 * i, accept_one, (void *)listener);
     int good = 1;
-    for (int i = 0; i < 3; i++) {
-        fds[i] = socket(AF_INET, SOCK_STREAM, 0);
-        begin();
-        good &= connect(fds[i], (void *)&name, sizeof name) == 0;
-        waited |= now_ms() - started > 100;
-    }
+    for (int i = 0; i < 3; i++) good &= connect(socket(AF_INET, SOCK_STREAM, 0), (void *)&name, sizeof name) == 0;
     say("connect over TCP", good);
-    say("connect has waited", waited);
+    say("connect has waited", now_ms() - started >= 300);
     // The listener stays open: a thread may still be about to accept, and would take from a new one with its number.
     listener = socket(AF_UNIX, SOCK_STREAM, 0);
     bind(listener, (void *)&unix_name, sizeof(sa_family_t));
@@ -244,7 +238,7 @@ static void connections(void) {
     begin(); later(40, call_in, 0);
     good = accept(listener, 0, 0); say("accept", good >= 0 && now_ms() - started > 30);
     call_in(0);
-    begin(); later(40, accept_one, 0);
+    begin(); later(40, accept_one, (void *)listener);
     int fd = socket(AF_UNIX, SOCK_STREAM, 0);
     ended("connect by name", connect(fd, (void *)&unix_name, unix_bytes), 0, 30);
     close(listener);
