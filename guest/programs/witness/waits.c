@@ -62,7 +62,7 @@ static int by_futex(int ms) {
     return with_error(syscall(SYS_futex, &word, FUTEX_WAIT_PRIVATE, 0, &t, 0, 0), ETIMEDOUT);
 }
 
-// The kernel counts a socket's limit in ticks of 1 to 10 ms, from the last one: it ends early by as much.
+// How early a wait may seem to end: one that is counted in ticks, of 1 to 10 ms, and another.
 enum { TICK_NS = 10000000, CLOSE_NS = 100000 };
 
 static const struct { const char *name; int (*wait)(int ms); } kinds[] = {
@@ -79,7 +79,8 @@ static void *waits_on(void *first) {
     sigaddset(&interrupting, SIGURG);
     pthread_sigmask(SIG_UNBLOCK, &interrupting, 0);
     for (size_t i = (size_t)first; !stopping || extra_ms; i = (i + 1) % KINDS) {
-        int64_t begun = now_ns(CLOCK_MONOTONIC);
+        // The kernel counts a socket's limit from its last tick, which is long ago if the processor that counts them stands still.
+        int64_t begun = now_ns(kinds[i].wait == by_recv ? CLOCK_MONOTONIC_COARSE : CLOCK_MONOTONIC);
         int result = kinds[i].wait(WAIT_MS + atomic_exchange(&extra_ms, 0));
         int64_t took = now_ns(CLOCK_MONOTONIC) - begun;
         if (result) fail(&waits, "%s ended with %s", kinds[i].name, result < 0 ? "something" : strerror(result));
