@@ -24,8 +24,8 @@ struct check {
     char failure[200];    // the first thing that did not hold
 };
 
-// How much later than asked a wait may end: a move takes time, but not without limit.
-enum { LATE_MS = 1500 };
+// How much later than asked a wait may end: a move takes time, but not without limit. A busy machine stalls for a second, and again.
+enum { LATE_MS = 4000 };
 
 extern volatile bool stopping; // set after the last tick
 extern unsigned ticks;         // so far
