@@ -107,11 +107,15 @@ static void waits_finish(void) {
     for (int i = 0; i < THREADS; i++) pthread_join(threads[i], 0);
 }
 
-static void waits_inject(void) {
-    for (int i = 0; i < THREADS; i++) pthread_kill(threads[i], SIGURG);
+static bool is_injected;
+static void waits_inject(void) { is_injected = true; }
+
+// At each tick: after a stall the time of all waits is up, and a signal ends none.
+static void waits_tick(void) {
+    for (int i = 0; is_injected && i < THREADS; i++) pthread_kill(threads[i], SIGURG);
 }
 
-struct check waits = {"waits", waits_start, 0, waits_finish, waits_inject, ""};
+struct check waits = {"waits", waits_start, waits_tick, waits_finish, waits_inject, ""};
 
 // The threads are those of the check above; only what they find is told apart.
 static void lateness_start(void) {}
