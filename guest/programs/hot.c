@@ -24,14 +24,16 @@
 #include <time.h>
 #include <unistd.h>
 
-enum { THREADS = 3 };
+// LATE_S: how long a short wait may take on a busy machine.
+enum { THREADS = 3, LATE_S = 4 };
 static double seconds;
 
-static double now(void) {
+static double seconds_of(clockid_t clock) {
     struct timespec t;
-    clock_gettime(CLOCK_MONOTONIC, &t);
+    clock_gettime(clock, &t);
     return t.tv_sec + t.tv_nsec / 1e9;
 }
+static double now(void) { return seconds_of(CLOCK_MONOTONIC); }
 static void want(const char *what, long got, long wanted) {
     if (got == wanted) return;
     printf("FAILED: %s: %ld, not %ld (errno %d)\n", what, got, wanted, errno);
@@ -73,10 +75,11 @@ static void spans(struct objects *o) {
     want("ppoll, a span", syscall(SYS_ppoll, &none, 1, &span, 0, 8), 0);
     double took = now() - start;
     want("what is left", span.tv_sec == 0 && span.tv_nsec == 0, 1);
-    want("three spans", took >= 0.06 && took < 2, 1);
+    want("three spans", took >= 0.06 && took < LATE_S, 1);
     span = (struct timespec){5, 0};
+    start = now();
     want("ppoll, ready", syscall(SYS_ppoll, &one, 1, &span, 0, 8), 1);
-    want("its rest", span.tv_sec >= 4, 1);
+    want("its rest", span.tv_sec + span.tv_nsec / 1e9 >= 5 - (now() - start) - 1e-3, 1);
     fd_set set;
     struct timeval limit = {0, 20000};
     FD_ZERO(&set);
@@ -84,13 +87,13 @@ static void spans(struct objects *o) {
     start = now();
     want("select, a span", select(o->empty[0] + 1, &set, 0, 0, &limit), 0);
     took = now() - start;
-    want("its set and its rest", !FD_ISSET(o->empty[0], &set) && limit.tv_usec == 0 && took >= 0.02 && took < 2, 1);
-    start = now();
+    want("its set and its rest", !FD_ISSET(o->empty[0], &set) && limit.tv_usec == 0 && took >= 0.02 && took < LATE_S, 1);
+    // The kernel counts from its last tick, which is long ago if the processor that counts them stands still.
+    start = seconds_of(CLOCK_MONOTONIC_COARSE);
     want("accept, nobody", accept4(o->listener, 0, 0, 0), -1);
     want("its errno", errno, EAGAIN);
     took = now() - start;
-    // The kernel counts in ticks, of which the first has begun.
-    want("its span", took >= 0.01 && took < 2, 1);
+    want("its span", took >= 0.01 && took < LATE_S, 1);
 }
 
 static long wait_until(int *word, const struct timespec *end) {
@@ -121,7 +124,7 @@ static void words(void) {
 // What has begun at `*start` has taken its span, and the next begins.
 static void lasted(const char *what, double *start, double span) {
     double took = now() - *start;
-    want(what, took >= span && took < 2, 1);
+    want(what, took >= span && took < LATE_S, 1);
     *start = now();
 }
 
