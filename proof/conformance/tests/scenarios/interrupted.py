@@ -210,12 +210,13 @@ def gusts(rounds):
 
 def limits():
     """They end, and not early, although they are moved more often than that and never to their objects."""
-    children = {}
+    CLOCK_MONOTONIC_COARSE, children = 6, {}
     for kind, (make, call) in LIMITED.items():
         thing = make()
         if (child := os.fork()) == 0:
             move(os.getpid(), 'n2', check=False)
-            begin = time.monotonic()
+            # The kernel counts from its last tick, which is long ago if the processor that counts them stands still.
+            begin = time.clock_gettime(CLOCK_MONOTONIC_COARSE)
             has_failed = call(thing) < 0
             is_early = kind != 'hasty' and time.monotonic() - begin < 1.99
             os._exit(errno.ETIME if is_early else ctypes.get_errno() if has_failed else 0)
