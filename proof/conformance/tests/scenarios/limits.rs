@@ -34,13 +34,18 @@ const MEMORY: &str = "256M";
 const STARTS_WITHIN: Duration = Duration::from_secs(20);
 
 /// Holds as many MiB as its first argument says after so many seconds as the second does, and three more later, when its input has ended, that they are as
-/// they were. It listens, as a server does.
+/// they were. It listens, as a server does. With a third argument it pauses while its node has fewer MiB free, and gives up after a minute.
 const HOLDS: &str = "
 import os, socket, sys, time
 server = socket.create_server(('127.0.0.1', 0))
 mib, seconds = int(sys.argv[1]), float(sys.argv[2])
+def free(): return next(int(line.split()[1]) >> 10 for line in open('/proc/meminfo') if line.startswith('MemAvailable:'))
 held = []
 for at in range(mib):
+    end = time.monotonic() + 60
+    while sys.argv[3:] and free() < int(sys.argv[3]):
+        assert time.monotonic() < end, 'nobody leaves'
+        time.sleep(0.1)
     held.append(bytes([at + 1]) * (1 << 20))
     time.sleep(seconds / mib)
 print('holds', flush=True)
@@ -51,16 +56,16 @@ const HELD: &str = "holds\nTrue\n";
 
 fn hold(lab: &Lab, node: &str, mib: u32, seconds: f32) -> Result<Outcome, String> {
     let (mib, seconds) = (mib.to_string(), seconds.to_string());
-    let place: &[&str] =
-        if node.is_empty() { &["run", "--"] } else { &["run", "--node", node, "--"] };
-    lab.dunix(&[place, &["python3", "-c", HOLDS, &mib, &seconds]].concat())
+    lab.dunix(&["run", "--node", node, "--", "python3", "-c", HOLDS, &mib, &seconds])
 }
 
-/// Five programs that are started on one node come to need more memory than it has. They grow more slowly than pages leave an overloaded machine (30 MiB/s).
+/// Five programs that are started on one node come to need more memory than it has. How fast pages leave is the machine's business: they pause when
+/// 24 MiB are left, well below the 64 at which a node is short.
 fn memory_of_all_nodes_is_used(_: &Lab) -> Verdict {
     let lab = Lab::start_limited(3, MEMORY)?;
+    let grows = || lab.dunix(&["run", "--", "python3", "-c", HOLDS, "90", "20", "24"]);
     let outcomes: Vec<_> = thread::scope(|scope| {
-        let programs: Vec<_> = (0..5).map(|_| scope.spawn(|| hold(&lab, "", 90, 20.0))).collect();
+        let programs: Vec<_> = (0..5).map(|_| scope.spawn(grows)).collect();
         programs
             .into_iter()
             .map(|program| program.join().map_err(|_| "a panic".to_owned())?)
