@@ -65,7 +65,8 @@ fn job_control_on_a_terminal() {
     if !has("script") {
         return;
     }
-    let jobs = "set -m; sleep 100 & kill -STOP %1; wait %1; jobs; kill -KILL %1; wait %1; dash -c \"sleep 0.1; exit 6\" & fg %dash >/dev/null; echo $?; tty | cut -c1-8";
+    // The second job ends when its group is the terminal's foreground.
+    let jobs = "set -m; sleep 100 & kill -STOP %1; wait %1; jobs; kill -KILL %1; wait %1; dash -c \"until read a a a a own a a first a < /proc/self/stat && [ \\$own = \\$first ]; do sleep 0.01; done; exit 6\" & fg %dash >/dev/null; echo $?; tty | cut -c1-8";
     let inner = |shim: &str| format!("{shim} /bin/bash --norc -ic '{jobs}' 2>/dev/null");
     let output = |prefix: &str| {
         let found = native(&["/usr/bin/script", "-qec", &inner(prefix), "/dev/null"]);
