@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize};
 /// First bytes of an image. As in PNG: not text, and altered by whoever takes it for text.
 pub const MAGIC: [u8; 8] = *b"\x89DUNIX\r\n";
 /// The version of the format and of all that its sections hold; images of others are refused.
-pub const VERSION: u32 = 27;
+pub const VERSION: u32 = 28;
 /// Bytes of the file's head, and of a section's.
 pub const HEAD_BYTES: usize = 16;
 /// Greatest bytes of a payload.

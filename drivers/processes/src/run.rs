@@ -272,12 +272,12 @@ impl Node {
             .descriptors
             .iter()
             .map(|(fd, numbers)| Ok((rustix::io::fcntl_dupfd_cloexec(fd, 0)?, numbers.clone())))
-            .collect::<Result<_, Errno>>()
+            .collect::<Result<Vec<_>, Errno>>()
             .map_err(|errno| elsewhere(errno.into()))?;
         let node = self.clone();
         let described = self.runtime.spawn_blocking(move || {
             let table = RemoteTable::default();
-            Capture::new(node, to, std::process::id(), table, Default::default()).run_on(copies)
+            Capture::new(node, to, std::process::id(), table, Default::default()).run_on(&copies)
         });
         let described = described.await.map_err(|_| elsewhere(Errno::IO.into()))?;
         let offer = described.map_err(|error| elsewhere(error.into()))?;

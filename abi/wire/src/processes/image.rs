@@ -143,17 +143,25 @@ pub enum DescriptorKind {
     /// A device that every node has alike (`/dev/null`, `/dev/zero`, ...).
     Device { path: Vec<u8>, flags: u32 },
     /// The end of a pipe that the process writes: a pipe there, pumped to the home. `drains`: a
-    /// further relay carries it on from there, which an exit has to wait for. `capacity`: `F_GETPIPE_SZ`, bytes.
+    /// further relay carries it on from there, which an exit has to wait for. `capacity`: `F_GETPIPE_SZ`, bytes. `mode`: `st_mode`.
     PipeWrite {
         flags: u32,
         capacity: u32,
+        mode: u32,
         known: Option<KnownAs>,
         home: NodeId,
         object: u64,
         drains: bool,
     },
     /// The end that it reads and nobody else does: a pipe there, fed by the home.
-    PipeRead { flags: u32, capacity: u32, known: Option<KnownAs>, home: NodeId, object: u64 },
+    PipeRead {
+        flags: u32,
+        capacity: u32,
+        mode: u32,
+        known: Option<KnownAs>,
+        home: NodeId,
+        object: u64,
+    },
     /// A connected stream socket: a socket pair there, relayed both ways. Names and options are asked for at the
     /// home. `is_pair`: it is one there, too, which is used as pipes are.
     Stream { flags: u32, home: NodeId, object: u64, drains: bool, is_pair: bool },

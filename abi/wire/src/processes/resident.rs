@@ -402,6 +402,8 @@ pub struct PipeImage {
     /// Owner, as guests number them: whoever opens `/dev/fd/N` needs the right to.
     pub uid: u32,
     pub gid: u32,
+    /// `st_mode`.
+    pub mode: u32,
     /// Nobody reads it but a relay, which goes along.
     pub relay: Option<PipeRelay>,
 }

@@ -51,7 +51,7 @@ pub(crate) use image::for_move::{MESSAGE_QUEUE, bound_object, shared_file};
 pub(crate) use image::offer::{
     DROPPED, Offer, directory, name_of, numbered_root, shared_inode, way_to_root,
 };
-pub(crate) use image::rebuild::{Owner, PendingRelay, Rebuilt, set_flags};
+pub(crate) use image::rebuild::{Owner, PendingRelay, Rebuilt, set_flags, set_mode};
 pub(crate) use image::reclaim::{FileClaims, Listeners};
 pub(crate) use image::sharers::{Holders, Tables};
 pub(crate) use locality::mmap::MapJob;

@@ -6,6 +6,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("much_is_piped", much_is_piped),
     Scenario::new("a_writer_waits_for_its_reader", a_writer_waits_for_its_reader),
     Scenario::new("a_lone_reader_makes_no_calls", a_lone_reader_makes_no_calls),
+    Scenario::new("outputs_of_a_run_take_no_calls", outputs_of_a_run_take_no_calls),
     Scenario::new("pipes_go_round_their_shell", pipes_go_round_their_shell),
     Scenario::new("two_ends_on_one_node_do_not_leave_it", two_ends_on_one_node_do_not_leave_it),
 ];
@@ -41,7 +42,37 @@ fn a_lone_reader_makes_no_calls(_: &Lab) -> Verdict {
     let script = format!(
         "for n in $(seq 60); do head -c {BYTES} /dev/zero | dd bs=1 of=/dev/null status=none; done; echo done"
     );
-    let (outcome, mut calls) = (lab.script("--spread", &script)?, 0);
+    let outcome = lab.script("--spread", &script)?;
+    let calls = remote_calls(&lab)?;
+    if outcome.stdout == "done\n" && calls < 6 * BYTES {
+        Ok(())
+    } else {
+        Err(format!("{calls} calls: {outcome}"))
+    }
+}
+
+/// Of a program that is started at another node, from the machine or by a program. Who gives up root may open them by name, also after a move.
+fn outputs_of_a_run_take_no_calls(_: &Lab) -> Verdict {
+    const WRITES: &str = "for n in {1..1000}; do echo $n; echo $n >&2; done
+$DUNIX move $$ n3 > /dev/null
+exec setpriv --reuid 1000 sh -c \"echo end > /dev/stdout; echo end > /dev/stderr\"";
+    let lab = Lab::start(3)?;
+    let wanted: String = (1..=1000).map(|n| format!("{n}\n")).chain(["end\n".into()]).collect();
+    let inside = format!("$DUNIX run --node n2 -- bash -c '{WRITES}'; :");
+    for (node, script) in [("n2", WRITES), ("n1", &inside)] {
+        let script = format!("export DUNIX={:?}\n{script}", dunix_conformance::binary()?);
+        let outcome = lab.script(&format!("--node {node}"), &script)?;
+        let calls = remote_calls(&lab)?;
+        if outcome.stdout != wanted || outcome.stderr != wanted || calls > 100 {
+            return Err(format!("from {node}, {calls} calls: {outcome}"));
+        }
+    }
+    Ok(())
+}
+
+/// How many calls processes have made on descriptors of other nodes.
+fn remote_calls(lab: &Lab) -> Result<u64, String> {
+    let mut calls = 0;
     for node in ["n1", "n2", "n3"] {
         let metrics = lab.dunix(&["metrics", "-n", node])?.stdout;
         let count = |line: &str| {
@@ -49,11 +80,7 @@ fn a_lone_reader_makes_no_calls(_: &Lab) -> Verdict {
         };
         calls += metrics.lines().find_map(count).unwrap_or(0);
     }
-    if outcome.stdout == "done\n" && calls < 6 * BYTES {
-        Ok(())
-    } else {
-        Err(format!("{calls} calls: {outcome}"))
-    }
+    Ok(calls)
 }
 
 /// 32 MiB by each kind of stream, between a parent and its child at another node than the founder: that sends less than one of them.

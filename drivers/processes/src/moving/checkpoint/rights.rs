@@ -240,6 +240,7 @@ mod tests {
         let kind = DescriptorKind::PipeRead {
             flags: 0,
             capacity: 0,
+            mode: 0,
             known: None,
             home: NodeId(0),
             object: 1,

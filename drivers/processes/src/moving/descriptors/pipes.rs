@@ -177,7 +177,10 @@ fn image_of(
     let (Some(uid), Some(gid)) = (id(stat.st_uid), id(stat.st_gid)) else { return Ok(None) };
     let Ok(number) = u32::try_from(node.arena.shown_number(stat.st_ino)) else { return Ok(None) };
     let capacity = u32::try_from(fcntl_getpipe_size(end)?).unwrap_or(u32::MAX);
-    Ok(Some((stat.st_ino, PipeImage { number, content, capacity, uid, gid, relay })))
+    Ok(Some((
+        stat.st_ino,
+        PipeImage { number, content, capacity, uid, gid, mode: stat.st_mode, relay },
+    )))
 }
 
 /// Describes a pipe by an end that reads it; none if it holds too much, or several packets.
@@ -251,6 +254,7 @@ impl MadePipe {
         let (read, write) = pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK)?;
         // Users may have used up their share of pages: then it holds less.
         let _ = fcntl_setpipe_size(&write, usize::try_from(image.capacity).unwrap_or(usize::MAX));
+        crate::remote::set_mode(&read, image.mode)?;
         let known = (image.number, [image.uid, image.gid]);
         let end = make_known(node, &read, Numbered::Pipe, known)?;
         if !image.content.is_empty()

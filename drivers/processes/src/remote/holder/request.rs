@@ -280,14 +280,18 @@ fn file_named(what: RemoteKind, call: &CallArguments) -> Option<&[u8]> {
     (*name.first()? != 0).then_some(name)
 }
 
-/// Refuses what no pipe or socket can do, without asking its home: some programs call isatty(3) or lseek(2) for each line.
+/// Refuses what no pipe or socket can do, without asking its home: some programs call isatty(3) or lseek(2) for each line, and bash asks for
+/// the window's size after each command.
 fn check_kind(asked: &RemoteCall, what: RemoteKind) -> Result<()> {
     const TCGETS: u32 = 0x5401;
+    const TIOCGWINSZ: u32 = 0x5413;
     /// The last that lseek(2) knows.
     const SEEK_HOLE: u32 = 4;
     let is_stream = matches!(what, RemoteKind::Pipe | RemoteKind::Socket);
     match asked.nr {
-        IOCTL if is_stream && low_half(asked.args[0]) == TCGETS => Err(Errno::NOTTY),
+        IOCTL if is_stream && matches!(low_half(asked.args[0]), TCGETS | TIOCGWINSZ) => {
+            Err(Errno::NOTTY)
+        }
         LSEEK if is_stream && low_half(asked.args[1]) <= SEEK_HOLE => Err(Errno::SPIPE),
         _ => Ok(()),
     }

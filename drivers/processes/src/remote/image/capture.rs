@@ -208,14 +208,17 @@ impl Capture {
     /// Describes descriptors that this daemon itself has, for a root that starts elsewhere.
     pub(crate) fn run_on(
         mut self,
-        descriptors: Vec<(OwnedFd, Vec<i32>)>,
+        descriptors: &[(OwnedFd, Vec<i32>)],
     ) -> Result<Offer, Unmovable> {
         // To others this daemon is the process that has them.
-        let own = |(fd, _): &(OwnedFd, _)| Descriptor { number: fd.as_raw_fd(), flags: 0 };
+        let own = |(fd, _): &(OwnedFd, _)| Descriptor {
+            number: fd.as_raw_fd(),
+            flags: access(fd.as_fd()).bits(),
+        };
         self.all = descriptors.iter().map(own).collect();
         for (fd, numbers) in descriptors {
-            for number in numbers {
-                let copy = rustix::io::fcntl_dupfd_cloexec(&fd, 0)?;
+            for &number in numbers {
+                let copy = rustix::io::fcntl_dupfd_cloexec(fd, 0)?;
                 self.add(number, false, copy)?;
             }
         }
@@ -487,6 +490,7 @@ impl Capture {
             // To open it would wait, where an exec or a move on one machine does not.
             return self.leave_for_calls(fd, stat, RemoteKind::Pipe);
         }
+        let mode = stat.st_mode;
         // Read when the end is kept: see `relays/capacity.rs`.
         let size = || fcntl_getpipe_size(fd).map(|it| u32::try_from(it).unwrap_or(u32::MAX));
         match access(fd.as_fd()) {
@@ -494,12 +498,12 @@ impl Capture {
                 let own = objects::reopen(fd.as_fd(), OFlags::WRONLY)?;
                 let (object, drains) = self.leave_for_relay(own, stat)?;
                 let capacity = size()?;
-                Ok(DescriptorKind::PipeWrite { flags, capacity, known, home, object, drains })
+                Ok(DescriptorKind::PipeWrite { flags, capacity, mode, known, home, object, drains })
             }
             OFlags::RDONLY if self.is_only_reader(fd, stat) => {
                 let own = objects::reopen(fd.as_fd(), OFlags::RDONLY)?;
                 let (object, _) = self.leave_for_relay(own, stat)?;
-                Ok(DescriptorKind::PipeRead { flags, capacity: size()?, known, home, object })
+                Ok(DescriptorKind::PipeRead { flags, capacity: size()?, mode, known, home, object })
             }
             _ => self.leave_for_calls(fd, stat, RemoteKind::Pipe),
         }

@@ -208,8 +208,8 @@ impl Rebuilt {
                 };
                 Ok((place, Some(RemoteFd { object, what, is_open_here: false, drains })))
             }
-            DescriptorKind::PipeWrite { flags, capacity, home, object, drains, .. } => {
-                let (read, write) = pipe_of(here.owner, *capacity)?;
+            DescriptorKind::PipeWrite { flags, capacity, mode, home, object, drains, .. } => {
+                let (read, write) = pipe_of(here.owner, *mode, *capacity)?;
                 set_flags(&write, *flags)?;
                 set_flags(&read, OFlags::NONBLOCK.bits())?;
                 let object = ObjectId { home: *home, serial: *object };
@@ -217,8 +217,8 @@ impl Rebuilt {
                 self.relay(here, pipe, read, &write, *drains)?;
                 Ok((self.hand_over(write), None))
             }
-            DescriptorKind::PipeRead { flags, capacity, home, object, .. } => {
-                let (read, write) = pipe_of(here.owner, *capacity)?;
+            DescriptorKind::PipeRead { flags, capacity, mode, home, object, .. } => {
+                let (read, write) = pipe_of(here.owner, *mode, *capacity)?;
                 set_flags(&read, *flags)?;
                 set_flags(&write, OFlags::NONBLOCK.bits())?;
                 let object = ObjectId { home: *home, serial: *object };
@@ -340,13 +340,22 @@ impl PendingRelay {
     }
 }
 
-fn pipe_of(owner: Owner, capacity: u32) -> Result<(OwnedFd, OwnedFd), Errno> {
+fn pipe_of(owner: Owner, mode: u32, capacity: u32) -> Result<(OwnedFd, OwnedFd), Errno> {
     let (read, write) = pipe_with(PipeFlags::CLOEXEC)?;
     // It works with another size, too: users may have used up their share of pages.
     let _ = fcntl_setpipe_size(&write, capacity as usize);
     let (uid, gid) = (Uid::from_raw(owner.uid), Gid::from_raw(owner.gid));
+    set_mode(&read, mode)?;
     rustix::fs::fchown(&read, Some(uid), Some(gid))?;
     Ok((read, write))
+}
+
+/// Gives a new pipe the permissions of another, by which others than its owner may open `/dev/stderr`.
+pub(crate) fn set_mode(pipe: &OwnedFd, mode: u32) -> Result<(), Errno> {
+    match mode & 0o777 {
+        0o600 => Ok(()),
+        permissions => rustix::fs::fchmod(pipe, rustix::fs::Mode::from_raw_mode(permissions)),
+    }
 }
 
 /// Sets the status flags that a program can set (`O_NONBLOCK`, `O_APPEND`).
@@ -374,6 +383,7 @@ mod tests {
         let kind = DescriptorKind::PipeWrite {
             flags: 1,
             capacity,
+            mode: 0o600,
             known: None,
             home,
             object: 7,

@@ -2,7 +2,7 @@
 //! at the home for each 4 KiB would take longer than its work.
 //!
 //! Refuses: all but a standard input and output that carry much, that block, and whose end nobody else has. Those stay, for calls, which
-//! lag behind nothing.
+//! lag behind nothing. Only who moves in order to execute a program gets the relays of outputs that an exec would give him.
 
 use super::pipe_ends::Link;
 use crate::host;
@@ -27,14 +27,17 @@ impl Capture {
         stat: &Stat,
     ) -> Result<Option<DescriptorKind>, Unmovable> {
         let node = &self.offer.node;
-        let Some(known) = self.known_as(stat) else { return Ok(None) };
-        let is_it = self.carries_much(number, fd)
+        let known = self.known_as(stat);
+        let pins = self.objects.as_ref().and_then(|it| it.wish).is_some_and(|wish| wish.pins);
+        let is_of_exec = pins && matches!((number, access(fd.as_fd())), (1 | 2, OFlags::WRONLY));
+        let is_it = (is_of_exec || known.is_some() && self.carries_much(number, fd))
             && is_anonymous(fd)
             && !node.heralds.flags_of(fd)?.intersects(OFlags::NONBLOCK | OFlags::ASYNC)
             // One that has a relay takes that along if it may.
             && self.remote.relays_of(stat).is_empty()
-            && self.has_end_alone(number, fd, stat);
-        is_it.then(|| self.describe_pipe(fd, stat, Some(known))).transpose()
+            && self.has_one_description(number, fd)
+            && (is_of_exec || self.has_end_alone(number, fd, stat));
+        is_it.then(|| self.describe_pipe(fd, stat, known)).transpose()
     }
 
     /// What guests see of a pipe; none if it is no guest's.
@@ -54,7 +57,7 @@ impl Capture {
         };
         match (number, access(fd.as_fd())) {
             // It is about to become a program that stays there.
-            (0, OFlags::RDONLY) | (1, OFlags::WRONLY) if wish.pins => true,
+            (0, OFlags::RDONLY) if wish.pins => true,
             // A reader's relay does not follow it further; the fabric by itself moves a process only a few times.
             (0, OFlags::RDONLY) => wish.if_welcome && ready_now(fd) & IN != 0 && is_much(MUCH_READ),
             (1, OFlags::WRONLY) => is_much(MUCH_WRITTEN),
@@ -62,15 +65,25 @@ impl Capture {
         }
     }
 
-    /// Whether the process has nothing else of the pipe, and all others have the other end.
+    /// Whether the process has nothing else of the pipe.
+    fn has_one_description(&mut self, number: i32, fd: &OwnedFd) -> bool {
+        let (own, link) = ((self.host_pid, number), path_of(fd.as_fd()).unwrap_or_default());
+        let is_same = |other: &(u32, i32)| {
+            other.0 != own.0 || kcmp::same_description_of(own, *other) == Ok(true)
+        };
+        self.holders().of_link(&link).is_some_and(|all| all.iter().all(is_same))
+    }
+
+    /// Whether all others have the other end.
     fn has_end_alone(&mut self, number: i32, fd: &OwnedFd, stat: &Stat) -> bool {
-        let (node, own) = (self.offer.node.clone(), (self.host_pid, number));
+        let (node, own) = (self.offer.node.clone(), self.host_pid);
         let (file, link) = ((stat.st_dev, stat.st_ino), path_of(fd.as_fd()).unwrap_or_default());
         let other_end = access(fd.as_fd()) ^ OFlags::WRONLY;
-        let is_apart = |&(pid, number): &(u32, i32)| match pid == own.0 {
-            true => kcmp::same_description_of(own, (pid, number)) == Ok(true),
-            false => fdinfo::of(pid, number)
-                .is_ok_and(|info| fdinfo::flags(&info) & OFlags::RWMODE.bits() == other_end.bits()),
+        let is_apart = |&(pid, number): &(u32, i32)| {
+            pid == own
+                || fdinfo::of(pid, number).is_ok_and(|info| {
+                    fdinfo::flags(&info) & OFlags::RWMODE.bits() == other_end.bits()
+                })
         };
         let has_other_end = |link: &Link| matches!(link, Link::Outlet(..)) == (number == 1);
         let holders = self.holders();
