@@ -330,12 +330,12 @@ impl StreamReceiver {
     /// Has little pieces taken as they come, while somebody waits in [`StreamReceiver::recv`] and has consumed all before them: they need not
     /// be woken for them. What is taken counts as [consumed](StreamReceiver::consumed).
     pub fn set_taker(&mut self, taker: Arc<dyn Taker>) {
-        self.cell.lock().taker = Some(taker);
+        self.cell.lock().inbox.get_or_insert_default().taker = Some(taker);
     }
 
     /// Lets go of who was [set](StreamReceiver::set_taker) to take them.
     pub fn clear_taker(&mut self) {
-        let taker = self.cell.lock().taker.take();
+        let taker = self.cell.lock().inbox.as_mut().and_then(|it| it.taker.take());
         drop(taker);
     }
 
@@ -375,10 +375,9 @@ impl Drop for StreamSender {
 impl Drop for StreamReceiver {
     fn drop(&mut self) {
         let mut state = self.cell.lock();
-        state.unread = None;
-        let (told, taker) = (state.receiving.stop(), state.taker.take());
+        let (told, inbox) = (state.receiving.stop(), state.inbox.take());
         drop(state);
-        drop(taker);
+        drop(inbox);
         self.cell.tell_plain(told);
         self.cell.drop_half();
     }
@@ -424,18 +423,21 @@ struct State {
     sending: Sending,
     receiving: Receiving,
     /// Boxed: most streams are idle.
-    unread: Option<Box<Unread>>,
+    inbox: Option<Box<Inbox>>,
     broken: bool,
     halves: u8,
     /// Neither is woken under the lock: see [`crate::dormant`].
     send_waker: Option<Waker>,
     receive_waker: Option<Waker>,
-    taker: Option<Arc<dyn Taker>>,
 }
 
-/// Pieces that have come, in order.
+/// Where pieces go that come.
 #[derive(Default)]
-struct Unread(VecDeque<Bytes>);
+struct Inbox {
+    /// In order.
+    unread: VecDeque<Bytes>,
+    taker: Option<Arc<dyn Taker>>,
+}
 
 impl State {
     fn new(topic: Topic) -> State {
@@ -443,12 +445,11 @@ impl State {
             topic,
             sending: Sending::new(STREAM_WINDOW_BYTES),
             receiving: Receiving::new(STREAM_WINDOW_BYTES),
-            unread: None,
+            inbox: None,
             broken: false,
             halves: 2,
             send_waker: None,
             receive_waker: None,
-            taker: None,
         }
     }
 
@@ -478,11 +479,11 @@ impl State {
     }
 
     fn has_unread(&self) -> bool {
-        self.unread.as_ref().is_some_and(|it| !it.0.is_empty())
+        self.inbox.as_ref().is_some_and(|it| !it.unread.is_empty())
     }
 
     fn next_unread(&mut self) -> Option<Bytes> {
-        self.unread.as_mut()?.0.pop_front()
+        self.inbox.as_mut()?.unread.pop_front()
     }
 
     fn poll_received(&mut self, waker: &Waker) -> Poll<()> {
@@ -490,7 +491,8 @@ impl State {
             return Poll::Ready(());
         }
         // Nothing may come for long, and it has room for the most pieces that ever waited.
-        self.unread = None;
+        self.inbox.take_if(|it| it.taker.is_none());
+        self.inbox.iter_mut().for_each(|it| it.unread = VecDeque::new());
         self.receive_waker = Some(waker.clone());
         Poll::Pending
     }
@@ -499,7 +501,7 @@ impl State {
     fn take(&self, bytes: &[u8]) -> usize {
         let is_next = self.receiving.unconsumed() == bytes.len() as u64;
         let waits = self.receive_waker.is_some();
-        match &self.taker {
+        match self.inbox.as_ref().and_then(|it| it.taker.as_ref()) {
             Some(taker) if is_next && waits && bytes.len() <= LITTLE_BYTES_MAX => {
                 taker.put(bytes).min(bytes.len())
             }
@@ -587,7 +589,7 @@ impl Cell {
                     let taken = state.take(&body);
                     is_news = taken < body.len();
                     if is_news {
-                        state.unread.get_or_insert_default().0.push_back(body.split_off(taken));
+                        state.inbox.get_or_insert_default().unread.push_back(body.split_off(taken));
                     }
                     if taken > 0 { state.receiving.consume(taken as u64) } else { None }
                 } else {
@@ -669,6 +671,6 @@ mod tests {
     #[test]
     fn an_idle_end_is_small() {
         let bytes = size_of::<super::Cell>();
-        assert!(bytes <= 152, "{bytes} bytes");
+        assert!(bytes <= 136, "{bytes} bytes");
     }
 }

@@ -4,6 +4,8 @@
 pub const ARENAS_MAX: usize = 16;
 /// The free end of an arena that it is to keep until it [trims](trim) (`glibc.malloc.trim_threshold`).
 pub const KEPT_BYTES: i32 = 32 << 20;
+/// What an arena takes beyond its need, and keeps of its end (mallopt(3)): the library's own choice.
+const PAD_BYTES: i32 = 128 << 10;
 /// Who frees less does not look at the end of his arena.
 const MUCH_BYTES: usize = 64 << 10;
 
@@ -22,14 +24,16 @@ pub fn own_kib() -> std::io::Result<u64> {
 ///
 /// That leaves out the free end of each arena but the first, which only a thread of that arena gives back, when it frees much. So some do.
 pub fn trim() {
-    let set_threshold = |bytes: i32| {
+    let set = |option, bytes: i32| {
         // SAFETY: it has no preconditions, and takes the allocator's lock.
-        unsafe { libc::mallopt(libc::M_TRIM_THRESHOLD, bytes) };
+        unsafe { libc::mallopt(option, bytes) };
     };
-    set_threshold(0);
+    set(libc::M_TRIM_THRESHOLD, 0);
+    set(libc::M_TOP_PAD, 0);
     // Threads get the arenas that have none, new ones, and then all in turn.
     visit_arenas(2 * ARENAS_MAX);
-    set_threshold(KEPT_BYTES);
+    set(libc::M_TOP_PAD, PAD_BYTES);
+    set(libc::M_TRIM_THRESHOLD, KEPT_BYTES);
     // SAFETY: as above.
     unsafe { libc::malloc_trim(0) };
 }

@@ -9,7 +9,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// CPU time between two looks of a daemon at rest, at most.
 const AT_REST: Duration = Duration::from_millis(40);
 /// Less is not worth the faults that it would take to get it again.
-const GROWN_KIB: u64 = 4096;
+const GROWN_KIB: u64 = 512;
 
 /// Never ends.
 pub(super) async fn tend() {

@@ -228,9 +228,7 @@ impl Arrival {
         shell.settle();
         node.refresh_slot(pid);
         node.let_run(pid, hall.clone());
-        for relay in relays {
-            node.start_relay(pid, relay);
-        }
+        node.start_relays(pid, relays);
         if objects.count() > 0 {
             node.runtime.spawn_blocking(move || objects.show(hall.host_pid, &image.mappings));
         }

@@ -342,7 +342,7 @@ impl Made {
     /// The processes live here, this one among them: their relays go on.
     pub(crate) fn start_relays(&self, node: &Arc<Node>, pid: Pid) {
         let relays = std::mem::take(&mut *lock(&self.relays));
-        relays.into_iter().for_each(|relay| node.start_relay(pid, relay));
+        node.start_relays(pid, relays);
         let at_home = std::mem::take(&mut *lock(&self.at_home));
         at_home.into_iter().for_each(|socket| node.homes.came_home(socket));
     }

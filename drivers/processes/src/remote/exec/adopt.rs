@@ -131,9 +131,7 @@ impl Node {
             record_fds,
         };
         self.launch(launch).await?;
-        for relay in relays {
-            self.start_relay(pid, relay);
-        }
+        self.start_relays(pid, relays);
         Ok(())
     }
 }

@@ -18,6 +18,7 @@ use crate::remote::image::capture::{Capture, Unmovable};
 use crate::remote::image::offer::Offer;
 use crate::remote::image::rebuild::{Owner, Rebuilt};
 use crate::remote::relays::pump;
+use crate::remote::relays::rows;
 use crate::remote::{Mirror, Relay, RemoteFd, RemoteTable};
 use dunix_guest_abi::doorbell::REMOTE_FDS;
 use dunix_ids::{NodeId, ObjectId, Pid};
@@ -28,6 +29,7 @@ use dunix_linux::waiting_call::drop_briefly;
 use dunix_linux::{Errno, Result};
 use dunix_wire::processes::DescriptorImage;
 use dunix_wire::processes::image::DescriptorKind;
+use litemap::LiteMap;
 use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, fstat, open, openat, openat2};
 use rustix::io::fcntl_dupfd_cloexec;
 use rustix::net::{AddressFamily, RecvFlags, SocketFlags, SocketType, recv, socketpair, sockopt};
@@ -55,7 +57,7 @@ pub(crate) struct Passing {
 #[derive(Debug, Default)]
 struct Relays {
     /// By the ends that are for processes: device and inode.
-    by_end: BTreeMap<(u64, u64), Weak<Relay>>,
+    by_end: LiteMap<(u64, u64), Weak<Relay>>,
     /// How many were left when those that are gone were last forgotten.
     left: usize,
 }
@@ -154,7 +156,7 @@ impl Passing {
             relays.by_end.retain(|_, it| it.strong_count() > 0);
             relays.left = relays.by_end.len();
         }
-        relays.by_end.insert(relay.file(), Arc::downgrade(relay));
+        rows::insert(&mut relays.by_end, relay.file(), Arc::downgrade(relay));
     }
 
     /// The relay whose end a descriptor is.

@@ -10,6 +10,7 @@
 
 use super::mailbox::Mailbox;
 use super::monitor::Monitor;
+use super::rows;
 use crate::node::{Node, lock};
 use crate::remote::holder::calls::outcome_of;
 use crate::remote::holder::passing::Passed;
@@ -285,7 +286,8 @@ impl Bearer {
 impl Node {
     /// What takes the messages for a relayed socket of this node.
     pub(super) fn bearing(self: &Arc<Node>, own: Side) -> Borne {
-        let former = lock(&self.bearings.0).insert(own, Mailbox::Shut(Waker::noop().clone()));
+        let former =
+            rows::insert(&mut lock(&self.bearings.0), own, Mailbox::Shut(Waker::noop().clone()));
         drop(former);
         Borne { node: Arc::downgrade(self), own, messages: None }
     }

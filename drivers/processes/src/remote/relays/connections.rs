@@ -1,6 +1,7 @@
 //! Connections of this node whose bytes are relayed to whoever has them (a server's child that executes elsewhere). Names and
 //! options stay with the connection: what else there is to ask of it is asked here, also after its last byte, until the process closes it.
 
+use super::rows;
 use crate::host;
 use crate::node::{Node, lock};
 use crate::remote::RemoteFd;
@@ -61,8 +62,8 @@ impl Connections {
     /// A relay is about to have the connection `fd`.
     pub(crate) fn keep(&self, serial: u64, fd: &OwnedFd) -> Result<Connected, Errno> {
         let fd = fcntl_dupfd_cloexec(fd, 0)?.into();
-        lock(&self.0)
-            .insert(serial, Connection { fd, is_relayed: true, kept_for: None, gate: None });
+        let connection = Connection { fd, is_relayed: true, kept_for: None, gate: None };
+        rows::insert(&mut lock(&self.0), serial, connection);
         Ok(Connected { all: self.clone(), serial })
     }
 

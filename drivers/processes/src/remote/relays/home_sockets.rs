@@ -12,6 +12,7 @@ use super::connections::{self, Connected};
 use super::pipe_ends::CarriedEnd;
 use super::pump::{Ending, Relayed, Socket, relay_socket};
 use super::relay::{Relay, StandsFor};
+use super::rows;
 use crate::moving::{new_to_relay, relayable};
 use crate::node::{Node, lock};
 use crate::remote::home::objects::{Object, Purpose};
@@ -42,7 +43,7 @@ const LOOKS_SPARED: u32 = 2;
 /// After so many there are further ones only as long as its ends talk.
 const IDLE_LOOKS_MAX: u32 = 4;
 
-/// The sockets, by the objects that they were. A tree would stay half empty, since numbers ascend; so it is with the other tables of relays.
+/// The sockets, by the objects that they were.
 #[derive(Debug, Default)]
 pub(crate) struct Carriers(Mutex<LiteMap<u64, Carried>>);
 
@@ -103,7 +104,7 @@ impl Carriers {
     fn begin(&self, object: u64, carrier: NodeId, relay: Arc<Relay>) {
         let (since, looks) = (Instant::now(), LOOKS_SPARED);
         let socket = Carried { relay, carrier, halts: 0, vacancy: None, since, looks };
-        lock(&self.0).insert(object, socket);
+        rows::insert(&mut lock(&self.0), object, socket);
     }
 
     /// How long it is until one is due for a look.
@@ -294,21 +295,16 @@ impl Node {
         ToCarry { socket: fd.into(), kept: Kept { object, relay, end, connected } }
     }
 
-    /// Has a socket relayed until it ends or its process comes home, first by the stream that a node has opened; without one, whoever is
-    /// [expected](Carriers::expect) opens one.
-    pub(super) async fn carry(self: Arc<Node>, to_carry: ToCarry, first: Option<Carrier>) {
-        let next = match first {
-            None => self.homes.carriers.next(to_carry.kept.object, &to_carry.socket).await,
-            first => first,
-        };
-        match next {
+    /// Has a socket relayed by the stream that whoever is [expected](Carriers::expect) opens.
+    async fn carry(self: Arc<Node>, to_carry: ToCarry) {
+        match self.homes.carriers.next(to_carry.kept.object, &to_carry.socket).await {
             Some(next) => self.carry_by(to_carry, next),
             None => self.cease_to_carry(to_carry.kept),
         }
     }
 
-    /// Begins one of its relays.
-    fn carry_by(self: Arc<Node>, ToCarry { socket, kept }: ToCarry, carrier: Carrier) {
+    /// Has it relayed until it ends or its process comes home, first by this stream.
+    pub(super) fn carry_by(self: Arc<Node>, ToCarry { socket, kept }: ToCarry, carrier: Carrier) {
         let Carrier { node, pid, stream } = carrier;
         kept.keep_for(Some(node));
         let (relay, orders) = (kept.relay.clone(), kept.relay.again());
@@ -336,7 +332,7 @@ impl Node {
         };
         let Some(socket) = socket else { return self.cease_to_carry(kept) };
         kept.keep_for(None);
-        self.carry(ToCarry { socket, kept }, None).await;
+        self.carry(ToCarry { socket, kept }).await;
     }
 
     fn cease_to_carry(&self, kept: Kept) {
@@ -355,9 +351,8 @@ impl Node {
         if let Some(waiting) = rest.await {
             to_carry.socket.waiting = waiting;
             let first = self.homes.carriers.next(to_carry.kept.object, &to_carry.socket).await;
-            if first.is_some() {
-                self.runtime.spawn(self.clone().carry(to_carry, first));
-                return;
+            if let Some(first) = first {
+                return self.carry_by(to_carry, first);
             }
         }
         self.homes.carriers.end(to_carry.kept.object);
@@ -437,7 +432,7 @@ impl Node {
                 let connected = self.homes.connections.keep(object, &fd).ok();
                 let to_carry = self.begin_to_carry((object, end, connected), fd, from);
                 let halts = self.homes.carriers.expect(object, vec![to]).unwrap_or_default();
-                self.runtime.spawn(self.clone().carry(to_carry, None));
+                self.runtime.spawn(self.clone().carry(to_carry));
                 halted.push(HaltedSocket { object, halts, image: Some(image) });
             }
         }

@@ -7,6 +7,7 @@
 //! - [`unread`] - a reader's end is known before what he has written afterwards
 //! - [`monitor`] - a small value whose changes can be waited for
 //! - [`mailbox`] - what is left for a pump that may be folded
+//! - [`rows`] - tables with a row for each relay
 //! - [`promotion`] - a standard input or output gets its relay after the exec
 //! - [`filters`] - a stage of a pipeline gets relays when it moves
 //! - [`pipe_ends`] - the ends that this daemon has of relayed pipes
@@ -34,6 +35,7 @@ pub(super) mod pipe_ends;
 pub(super) mod promotion;
 pub(super) mod pump;
 pub(super) mod relay;
+pub(super) mod rows;
 pub(super) mod shortcut;
 pub(super) mod stages;
 pub(super) mod streams;

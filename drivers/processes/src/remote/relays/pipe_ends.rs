@@ -1,6 +1,7 @@
 //! Pipes that this daemon has an end of because their bytes are relayed. The kernel tells nobody who else has a pipe.
 
 use super::relay::Relay;
+use super::rows;
 use crate::node::lock;
 use crate::remote::home::recently_held::Past;
 use dunix_ids::{NodeId, ObjectId};
@@ -18,7 +19,7 @@ struct Shared {
     past: Past,
 }
 
-/// Sorted; a tree would stay half empty, since keys ascend. What comes and goes is mostly new, and so near the end. Sockets have no links.
+/// [Sorted](rows). What comes and goes is mostly new, and so near the end. Sockets have no links.
 #[derive(Debug, Default)]
 struct Ends(Vec<(Key, Option<Box<Link>>)>);
 
@@ -96,6 +97,7 @@ impl Carried {
                 Err(place) => break place,
             }
         };
+        rows::make_room(&mut all.0);
         all.0.insert(place, (key, None));
         CarriedEnd { all: self.clone(), key }
     }

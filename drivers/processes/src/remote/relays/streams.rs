@@ -107,7 +107,7 @@ impl Node {
             Direction::Both => {
                 let to_carry = self.begin_to_carry((header.object, end, connected), fd, from);
                 let first = Carrier { node: from, pid: header.pid, stream };
-                self.spawn_relay(direction, node.carry(to_carry, Some(first)))
+                self.spawn_relay(direction, async move { node.carry_by(to_carry, first) })
             }
         };
     }
@@ -151,6 +151,22 @@ impl Node {
             Direction::Write => self.spawn_relay(direction, node.relay_writing(pid, pending)),
             Direction::Both => self.spawn_relay(direction, node.relay_both(pid, pending, None)),
         };
+    }
+
+    /// The same of all that it has. Sockets begin in one task: hundreds side by side would leave gaps in the heap between the records that last.
+    pub(crate) fn start_relays(self: &Arc<Node>, pid: Pid, mut all: Vec<PendingRelay>) {
+        all.extract_if(.., |it| it.direction != Direction::Both)
+            .for_each(|it| self.start_relay(pid, it));
+        if all.is_empty() {
+            return;
+        }
+        let node = self.clone();
+        self.spawn_relay(Direction::Both, async move {
+            for pending in all {
+                node.clone().relay_both(pid, pending, None).await;
+                tokio::task::yield_now().await;
+            }
+        });
     }
 
     /// Holder: opens an object's stream. `None`: the home is gone.

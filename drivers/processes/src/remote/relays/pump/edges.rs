@@ -8,6 +8,7 @@
 
 use crate::node::lock;
 use crate::remote::home::watch::follow;
+use crate::remote::relays::rows;
 use dunix_linux::Result;
 use dunix_transport::pipe_thread::Spawner;
 use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
@@ -59,8 +60,9 @@ impl Edges {
 
     fn change<R>(&self, number: usize, change: impl FnOnce(&mut Option<Waker>) -> R) -> R {
         let mut wakers = lock(&self.wakers);
-        if wakers.len() <= number {
-            wakers.resize(number + 1, None);
+        while wakers.len() <= number {
+            rows::make_room(&mut wakers);
+            wakers.push(None);
         }
         change(&mut wakers[number])
     }
