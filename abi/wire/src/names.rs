@@ -84,7 +84,7 @@ pub enum NameReply {
     Reserved(bool),
     /// [`NameCall::Holder`].
     Holder(Option<NodeId>),
-    /// [`NameCall::IsBound`], [`NameCall::IsBoundDatagrams`] and [`NameCall::IsListening`].
+    /// [`NameCall::IsBound`] and [`NameCall::IsBoundDatagrams`].
     Is(bool),
     /// [`NameCall::Watch`], and [`NameCall::ReserveDatagrams`] if it is granted.
     News(PortNews),
@@ -92,8 +92,17 @@ pub enum NameReply {
     Done,
     /// [`NameCall::All`].
     Ports(NodePorts),
-    /// [`NameCall::IsListening`]: yes, a socket of IPv6 at an address of IPv4.
-    ListensMapped,
+    /// [`NameCall::IsListening`].
+    Listens(Option<Listening>),
+}
+
+/// How a socket listens at an address.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Listening {
+    /// It is of IPv6, and the address of IPv4.
+    pub is_mapped: bool,
+    /// Its queue takes no further connection (listen(2)).
+    pub is_full: bool,
 }
 
 /// A one-way message about datagrams on loopback.

@@ -52,14 +52,14 @@ pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 pub(crate) type Name = (NodeId, Connection, Faces);
 
 /// Accepts connections for a listener on `holder` until the task is aborted.
-pub(crate) async fn accept(names: Names, listener: TcpListener, holder: NodeId) {
+pub(crate) async fn accept(names: Names, listener: Arc<TcpListener>, holder: NodeId) {
     loop {
         let accepted = listener.accept().await;
         match accepted.and_then(|(socket, client)| Ok(([socket.local_addr()?, client], socket))) {
             Ok((ends, socket)) => {
                 let [server, client] = ends.map(sockets::canonical);
                 let mut connection = Connection { server, client };
-                if sockets::is_mapped(client, Some(server)) {
+                if sockets::is_mapped(client, server) {
                     connection = named_as(connection, sockets::mapped);
                 }
                 keep_small(&socket);
@@ -114,8 +114,16 @@ async fn depart(
 }
 
 /// The listener's side: connects to the program; dropping the stream tells the client's side.
-pub(crate) async fn arrive(names: Names, connection: Connection, stream: MeshStream) {
-    match connect(&connection).await {
+pub(crate) async fn arrive(names: Names, connection: Connection, mut stream: MeshStream) {
+    let connected = loop {
+        match connect(&connection).await {
+            // The queue is full. Its client is connected, so it waits as one in that queue would: while both sides are there.
+            Err(error)
+                if error.kind() == io::ErrorKind::TimedOut && stream.writable().await.is_ok() => {}
+            connected => break connected,
+        }
+    };
+    match connected {
         Ok(socket) => {
             keep_small(&socket);
             dormant::spawn(Relay::new(names, connection, Faces::Server, socket, stream));

@@ -10,7 +10,7 @@
 //!
 //! Both ends see loopback addresses and, if it is free there, the client's own port. The
 //! coordinator's [`PortTable`](dunix_registry::PortTable) says who holds a port; holders answer
-//! for what is true.
+//! for what is true, also whether a listener's queue is [full].
 //!
 //! Datagrams have ports of their own, and [stand-ins](datagrams) in the place of sockets at other nodes.
 //!
@@ -20,6 +20,7 @@
 //! Invariant: a node never listens on behalf of others on a port that it holds itself.
 
 mod datagrams;
+mod full;
 mod groups;
 mod lead;
 mod outside;
@@ -37,7 +38,7 @@ use dunix_registry::{PortTable, Reservation, WatchedPorts};
 use dunix_transport::{Handler, Mesh, MeshError, MeshStream, PeerEvent, Responder, cause};
 use dunix_wire::{
     Malformed, Topic,
-    names::{Connection, NameCall, NameMessage, NameReply, NodePorts},
+    names::{Connection, Listening, NameCall, NameMessage, NameReply, NodePorts},
 };
 use serde::{Deserialize, Serialize};
 pub use sockets::Kind;
@@ -50,7 +51,10 @@ use std::{
     time::{Duration, Instant},
 };
 pub use taking::Lead;
-use tokio::task::{JoinHandle, JoinSet};
+use tokio::{
+    net::TcpListener,
+    task::{JoinHandle, JoinSet},
+};
 
 /// How long a question to a peer may take: longer than it takes to give a node up, which ends it. A connection is refused for want of
 /// an answer, and must not be because a node is slow.
@@ -128,7 +132,10 @@ struct Listener {
 /// A listener in the place of one at another node.
 struct Led {
     listener: Listener,
+    socket: Arc<TcpListener>,
     task: JoinHandle<()>,
+    /// Dropped after the socket.
+    shut: Option<full::Shut>,
     /// When somebody here was last about to connect to it.
     wanted: Instant,
 }
@@ -246,25 +253,35 @@ impl Names {
         if !is_local(ip) || address.port() == 0 {
             return Ok(());
         }
-        match self.listener_of(address).await? {
-            Some(listener) if listener.holder == self.0.me => {}
-            Some(listener) => self.lead(address, listener).await,
-            None => self.stop_leading(|at, _| *at == address).await,
-        }
+        self.follow(address, Instant::now()).await?;
         drop(self.0.inheriting.read().await);
         Ok(())
     }
 
-    /// Who listens at a loopback address. The family of one at this node is not looked at.
-    async fn listener_of(&self, address: SocketAddr) -> Result<Option<Listener>, NamesError> {
-        if self.listens(address) {
-            return Ok(Some(Listener { holder: self.0.me, is_mapped: false }));
+    /// Has this node listen at an address as another one does now, for a client who has `wanted` that.
+    async fn follow(&self, address: SocketAddr, wanted: Instant) -> Result<(), NamesError> {
+        match self.listener_of(address).await? {
+            Some((listener, _)) if listener.holder == self.0.me => {}
+            Some(found) => self.lead(address, found, wanted).await,
+            None => self.stop_leading(|at, _| *at == address).await,
+        }
+        Ok(())
+    }
+
+    /// Who listens at a loopback address, and whether his queue is full.
+    async fn listener_of(
+        &self,
+        address: SocketAddr,
+    ) -> Result<Option<(Listener, bool)>, NamesError> {
+        let at =
+            |holder, Listening { is_mapped, is_full }| (Listener { holder, is_mapped }, is_full);
+        if let Some(own) = self.listening(address) {
+            return Ok(Some(at(self.0.me, own)));
         }
         let holder = self.holder(Kind::Stream, address.port()).await?;
         let Some(holder) = holder.filter(|holder| *holder != self.0.me) else { return Ok(None) };
         match self.ask(holder, NameCall::IsListening(address)).await? {
-            NameReply::Is(yes) => Ok(yes.then_some(Listener { holder, is_mapped: false })),
-            NameReply::ListensMapped => Ok(Some(Listener { holder, is_mapped: true })),
+            NameReply::Listens(found) => Ok(found.map(|it| at(holder, it))),
             _ => Err(NamesError::Malformed(holder)),
         }
     }
@@ -283,9 +300,9 @@ impl Names {
         }
     }
 
-    /// Whether a program of this node does.
-    fn listens(&self, address: SocketAddr) -> bool {
-        !self.is_led(address) && sockets::is_listening(address)
+    /// How a program of this node listens at an address.
+    fn listening(&self, address: SocketAddr) -> Option<Listening> {
+        if self.is_led(address) { None } else { sockets::listening(address) }
     }
 
     async fn ask(&self, to: NodeId, call: NameCall) -> Result<NameReply, NamesError> {
@@ -301,23 +318,34 @@ impl Names {
         dunix_wire::decode(&answer).map_err(|_| NamesError::Malformed(mesh.founder()))
     }
 
-    async fn lead(&self, address: SocketAddr, listener: Listener) {
+    async fn lead(
+        &self,
+        address: SocketAddr,
+        (listener, is_full): (Listener, bool),
+        wanted: Instant,
+    ) {
         // The port may have changed hands since.
         self.stop_leading(|at, old| *at == address && old.listener != listener).await;
         if let Some(excess) = self.excess(address) {
             self.stop_leading(|at, _| *at == excess).await;
         }
+        let shut = |socket: &Arc<TcpListener>| full::Shut::new(self, address, socket);
         let mut led = lock(&self.0.led);
         if let Some(known) = led.get_mut(&address) {
-            known.wanted = Instant::now();
+            known.wanted = known.wanted.max(wanted);
+            known.shut =
+                is_full.then(|| known.shut.take().or_else(|| shut(&known.socket))).flatten();
             return;
         }
         // This machine may have no IPv6.
         let mapped = listener.is_mapped.then(|| sockets::listen(sockets::mapped(address)));
         match mapped.filter(Result::is_ok).unwrap_or_else(|| sockets::listen(address)) {
             Ok(socket) => {
-                let task = tokio::spawn(lead::accept(self.clone(), socket, listener.holder));
-                led.insert(address, Led { listener, task, wanted: Instant::now() });
+                let socket = Arc::new(socket);
+                let shut = is_full.then(|| shut(&socket)).flatten();
+                let task =
+                    tokio::spawn(lead::accept(self.clone(), socket.clone(), listener.holder));
+                led.insert(address, Led { listener, socket, task, shut, wanted });
             }
             Err(error) => tracing::warn!(%address, %error, "cannot listen in a peer's place"),
         }
@@ -378,10 +406,7 @@ impl Names {
             }
             NameCall::Holder(port) => NameReply::Holder(lock(&self.0.table).holder(port)),
             NameCall::IsBound(port) => NameReply::Is(self.is_bound(Kind::Stream, port)),
-            NameCall::IsListening(address) => match self.listens(address) {
-                true if sockets::is_mapped(address, None) => NameReply::ListensMapped,
-                listens => NameReply::Is(listens),
-            },
+            NameCall::IsListening(address) => NameReply::Listens(self.listening(address)),
         }
     }
 

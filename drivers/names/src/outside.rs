@@ -69,7 +69,7 @@ impl Names {
         for ip in places {
             let server = SocketAddr::new(ip, port);
             let listener = self.listener_of(server).await.map_err(io::Error::other)?;
-            let Some(listener) = listener.map(|it| it.holder) else { continue };
+            let Some(listener) = listener.map(|(it, _)| it.holder) else { continue };
             let is_seen = ip.is_ipv4() == client.is_ipv4();
             let client = if is_seen { client } else { SocketAddr::new(ip, 0) };
             let connection = Connection { server, client };

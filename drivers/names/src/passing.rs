@@ -96,7 +96,7 @@ impl Names {
         for listener in listeners.into_iter().map(std::net::TcpListener::from) {
             port = listener.local_addr()?.port();
             listener.set_nonblocking(true)?;
-            leading.spawn(lead::accept(self.clone(), TcpListener::from_std(listener)?, to));
+            leading.spawn(lead::accept(self.clone(), TcpListener::from_std(listener)?.into(), to));
         }
         self.give_up(Kind::Stream, port, to).await
     }

@@ -2,6 +2,7 @@
 
 use dunix_guest_abi::network::is_local;
 use dunix_linux::{sock_diag::SocketDiag, socket_options::avoid_pacing, transparent};
+use dunix_wire::names::Listening;
 use rustix::net::{AddressFamily, sockopt};
 use std::{
     collections::BTreeSet,
@@ -60,10 +61,11 @@ pub(crate) fn canonical(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())
 }
 
-/// Whether a socket of IPv6 is known to have this name of IPv4, with this peer or as a listener.
-pub(crate) fn is_mapped(own: SocketAddr, peer: Option<SocketAddr>) -> bool {
+/// Whether a socket of IPv6 is known to have this name of IPv4, and this peer.
+pub(crate) fn is_mapped(own: SocketAddr, peer: SocketAddr) -> bool {
     own.is_ipv4()
-        && SocketDiag::open().is_ok_and(|it| it.family_at(own, peer) == Some(AddressFamily::INET6))
+        && SocketDiag::open()
+            .is_ok_and(|it| it.family_at(own, Some(peer)) == Some(AddressFamily::INET6))
 }
 
 /// Binds a socket to its client's address, which may be another machine's.
@@ -120,18 +122,19 @@ fn is_refused(kind: Kind, port: u16, reuses: bool) -> bool {
     in_use("0.0.0.0") || in_use("::")
 }
 
-/// Tells whether a TCP socket of this node listens where a connection to `address` arrives.
-pub(crate) fn is_listening(address: SocketAddr) -> bool {
+/// Tells of the TCP socket of this node that listens where a connection to `address` arrives.
+pub(crate) fn listening(address: SocketAddr) -> Option<Listening> {
     // Not every kernel can be asked so, and one that cannot says that it finds none.
     static CAN_BE_ASKED: LazyLock<bool> = LazyLock::new(|| {
         let Ok(known) = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)) else { return false };
-        known.local_addr().is_ok_and(|known| is_found(known) == Some(true))
+        let is_found = |at| SocketDiag::open().is_ok_and(|it| it.family_at(at, None).is_some());
+        known.local_addr().is_ok_and(is_found)
     });
-    CAN_BE_ASKED.then(|| is_found(address)).flatten().unwrap_or_else(|| is_listed(address))
-}
-
-fn is_found(address: SocketAddr) -> Option<bool> {
-    Some(SocketDiag::open().ok()?.family_at(address, None).is_some())
+    let Some(Ok(diag)) = CAN_BE_ASKED.then(SocketDiag::open) else {
+        return is_listed(address).then(Listening::default);
+    };
+    let (family, is_full) = diag.listener_at(address)?;
+    Some(Listening { is_mapped: address.is_ipv4() && family == AddressFamily::INET6, is_full })
 }
 
 /// By the kernel's tables. That takes much longer, and they do not show that a socket is for one interface or for IPv6 only.
@@ -207,7 +210,7 @@ mod tests {
         assert!(is_listed(address));
         assert!(is_bound(Kind::Stream, address.port()));
         drop(listener);
-        assert!(!is_listening(address));
+        assert_eq!(listening(address), None);
         assert!(!is_bound(Kind::Stream, address.port()));
     }
 
@@ -228,6 +231,6 @@ mod tests {
         let listener = std::net::TcpListener::bind("0.0.0.0:0").expect("a port");
         let port = listener.local_addr().expect("its address").port();
         assert!(is_listed(SocketAddr::from(([127, 0, 0, 1], port))));
-        assert!(!is_listening(SocketAddr::from((Ipv6Addr::LOCALHOST, port))));
+        assert_eq!(listening(SocketAddr::from((Ipv6Addr::LOCALHOST, port))), None);
     }
 }

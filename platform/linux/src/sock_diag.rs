@@ -4,6 +4,7 @@ use crate::rtnetlink::{Request, acknowledged};
 use crate::{Errno, Result};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, netlink, socket_with};
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::os::fd::OwnedFd;
 
 /// A socket's state as its kernel has it.
@@ -42,6 +43,11 @@ const ANY: [u8; 4] = [0xff; 4];
 const DATAGRAM: u8 = 2;
 /// `IPPROTO_TCP`
 const TCP: u8 = 6;
+/// `struct inet_diag_msg`: family, state and two more bytes; two ports and two addresses; interface, cookie and a time; both queues; two more words.
+type InternetSocket = [u8; 72];
+const PORT: Range<usize> = 4..6;
+const OWN_IP: Range<usize> = 8..24;
+const QUEUES: usize = 56;
 
 impl SocketDiag {
     /// # Errors
@@ -83,6 +89,18 @@ impl SocketDiag {
     /// `CONFIG_INET_DIAG` finds none.
     #[must_use]
     pub fn family_at(&self, own: SocketAddr, peer: Option<SocketAddr>) -> Option<AddressFamily> {
+        self.socket_at(own, peer).map(|found| AddressFamily::from_raw(found[0].into()))
+    }
+
+    /// The same of a listener, and whether its queue is full; if several share the address (`SO_REUSEPORT`), whether all are.
+    #[must_use]
+    pub fn listener_at(&self, own: SocketAddr) -> Option<(AddressFamily, bool)> {
+        let found = self.socket_at(own, None)?;
+        let is_full = is_full(&found) && are_all_full(&found);
+        Some((AddressFamily::from_raw(found[0].into()), is_full))
+    }
+
+    fn socket_at(&self, own: SocketAddr, peer: Option<SocketAddr>) -> Option<InternetSocket> {
         /// The number of that interface, in every namespace.
         const LOOPBACK: [u8; 4] = 1_u32.to_ne_bytes();
         let family = if own.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
@@ -93,9 +111,7 @@ impl SocketDiag {
         let parts: [&[u8]; 9] =
             [&head, &ANY, &own.0, &peer.0, &own.1, &peer.1, &LOOPBACK, &ANY, &ANY];
         request.message.extend(parts.concat());
-        let answer = request.ask(&self.0).ok()?;
-        let found = AddressFamily::from_raw(u16::from(*answer.get(HEADER_BYTES)?));
-        (answer.get(4..6) == Some(&BY_FAMILY.to_ne_bytes())).then_some(found)
+        sockets_in(&request.ask(&self.0).ok()?).next()
     }
 
     /// Whether a socket of TCP is bound to a port, and neither listens nor is connected. A kernel before Linux 6.8 finds none.
@@ -119,6 +135,35 @@ impl SocketDiag {
             answer.is_some_and(|answer| answer.get(4..6) == Some(&BY_FAMILY.to_ne_bytes()))
         })
     }
+}
+
+/// The sockets of TCP that an answer lists.
+fn sockets_in(mut answer: &[u8]) -> impl Iterator<Item = InternetSocket> {
+    std::iter::from_fn(move || {
+        let bytes = (u32::from_ne_bytes(*answer.first_chunk()?) as usize).next_multiple_of(4);
+        let message = answer.split_off(..bytes)?;
+        (message.get(4..6)? == BY_FAMILY.to_ne_bytes()).then_some(())?;
+        message.get(HEADER_BYTES..)?.first_chunk().copied()
+    })
+}
+
+/// A listener takes one connection more than its backlog.
+fn is_full(listener: &InternetSocket) -> bool {
+    let queues = listener[QUEUES..].as_chunks().0;
+    u32::from_ne_bytes(queues[0]) > u32::from_ne_bytes(queues[1])
+}
+
+/// Whether that is so of all listeners with the address of this one, or of the thirty that one answer has room for.
+fn are_all_full(listener: &InternetSocket) -> bool {
+    /// `TCP_LISTEN`, in a set of states.
+    const LISTENS: u32 = 1 << 10;
+    let mut request = Request::with_flags(BY_FAMILY, libc::NLM_F_REQUEST | libc::NLM_F_DUMP);
+    let head = [listener[0], TCP, 0, 0];
+    request.message.extend([&head[..], &LISTENS.to_ne_bytes(), &listener[PORT], &[0; 46]].concat());
+    // Of its own: the rest of a list stays in it.
+    let answer = SocketDiag::open().ok().and_then(|diag| request.ask(&diag.0).ok());
+    let may_take = |other: InternetSocket| other[OWN_IP] == listener[OWN_IP] && !is_full(&other);
+    answer.is_some_and(|answer| !sockets_in(&answer).any(may_take))
 }
 
 /// As `struct inet_diag_sockid` has them.

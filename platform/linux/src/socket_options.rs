@@ -4,6 +4,7 @@
 //! Listed is what can be asked back, needs no right, and is a plain value or a short filter. Some values do need one (`SO_PRIORITY`,
 //! `IP_OPTIONS`): who sets them for others has `CAP_NET_ADMIN` and `CAP_NET_RAW` [put aside](crate::capabilities::put_aside).
 
+use crate::capabilities::{self, CapabilitySet};
 use crate::{Errno, Result, check, memberships};
 use libc::{IPPROTO_IP, IPPROTO_IPV6, IPPROTO_TCP, IPPROTO_UDP, SOL_SOCKET};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with, sockopt};
@@ -261,6 +262,26 @@ pub fn refuse_descriptors(socket: BorrowedFd<'_>) {
     unsafe {
         libc::setsockopt(socket.as_raw_fd(), SOL_SOCKET, SO_PASSRIGHTS, (&raw const off).cast(), 4);
     }
+}
+
+/// Has a TCP socket drop segments with `SYN`: a listener gets no further connections. One that it has just got inherits that, and misses nothing.
+///
+/// # Errors
+/// What setsockopt(2) reports: `EPERM` without `CAP_NET_ADMIN`, on later kernels.
+pub fn drop_syns(socket: BorrowedFd<'_>) -> Result<()> {
+    /// `struct sock_filter`: load the header's flags; with `SYN` keep nothing, else all.
+    const CODE: [[u8; INSTRUCTION_BYTES]; 4] = [
+        [0x30, 0, 0, 0, 13, 0, 0, 0],
+        [0x45, 0, 0, 1, 2, 0, 0, 0],
+        [0x06, 0, 0, 0, 0, 0, 0, 0],
+        [0x06, 0, 0, 0, 0xff, 0xff, 0xff, 0xff],
+    ];
+    capabilities::with(CapabilitySet::NET_ADMIN, || attach_filter(socket, CODE.as_flattened()))
+}
+
+/// Takes that back, or any other filter that is not locked.
+pub fn remove_filter(socket: BorrowedFd<'_>) {
+    let _ = set_plain(socket, (SOL_SOCKET, libc::SO_DETACH_FILTER), &0_i32.to_ne_bytes());
 }
 
 /// Whether a socket has a filter (`SO_ATTACH_FILTER`, `SO_ATTACH_BPF`): one that took its place would let in what it keeps out.

@@ -37,7 +37,7 @@ decodable! {
     wire::locks: { LockOwner LockKind Lock LockWish LockCall LockReply LockNotice }
     wire::memory: { MemoryCall MemoryAnswer MemoryNotice LastPage }
     wire::mounts: { Source Mark Volume VolumeTable VolumeRefusal MountsCall MountsReply }
-    wire::names: { NameCall Faces PortNews NodePorts NameReply NameMessage Datagram Connection }
+    wire::names: { NameCall Faces PortNews NodePorts NameReply Listening NameMessage Datagram Connection }
     wire::processes: { ProcessesMessage ProcessesCall Keeper HaltedSocket SpreadMemory ThreadQuestion ThreadOrder Kin StartStep ProcessesAnswer }
     wire::processes::image: {
         ExecImage Treatment DescriptorImage Signalling DescriptorKind TimerState EpollMember EpollDuplicate RemoteKind RemoteCallRequest

@@ -137,6 +137,32 @@ def connections():
     talk(urge, be_urged)
     talk(lambda end, address: attempt(end.sendto, b'x', socket.MSG_FASTOPEN, address), lambda end: end.recv(1))
 
+def backlogs():
+    """listen(2): a client waits while the queue is full, until there is room or no listener; not if another one at its address has room."""
+    def filled(**how):
+        listener = socket.create_server(('127.0.0.1', 0), backlog=0, **how)
+        return listener, socket.create_connection(listener.getsockname()), select.select([listener], [], [])
+    def call(port):
+        end = socket.socket()
+        end.setblocking(False), end.connect_ex(('127.0.0.1', port))
+        return end
+    def is_decided(end, seconds): return bool(select.select([], [end], [], seconds)[1])
+    def wait(*ports):
+        ends = list(map(call, ports))
+        early = [is_decided(end, .1) for end in ends]
+        os.write(saying, b'.')
+        return early, [(is_decided(end, 20), attempt(end.send, b'x')) for end in ends]
+    def crowd(*ports): return [any(is_decided(call(port), .02) for _ in range(40)) for port in ports]
+    heard, saying = os.pipe()
+    waits, crowds = elsewhere(wait), elsewhere(crowd)
+    (slow, *_), (closed, *_) = filled(), filled()
+    ended = waits(slow.getsockname()[1], closed.getsockname()[1])
+    os.read(heard, 1), slow.accept(), closed.close()
+    print(ended(), slow.accept()[0].recv(1), flush=True)
+    stuck = [filled(reuse_port=True)[0] for _ in range(8)]
+    spare = [socket.create_server(it.getsockname(), reuse_port=True) for it in stuck]
+    crowds(*(it.getsockname()[1] for it in spare))()
+
 def listeners():
     """More of them, one after the other, than a node stands in for at a time; every second is for the interface of loopback only."""
     (told, telling), (heard, saying) = os.pipe(), os.pipe()
