@@ -73,6 +73,8 @@ pub struct NodeFacts {
     pub has_spread_files: AtomicU32,
     /// Not 0: this node's kernel has been told a symbolic link whose text [may be another node's](crate::tree::may_be_far).
     pub has_far_links: AtomicU32,
+    /// Not 0: a relayed connection here has had a time to [linger](crate::doorbell::OP_LINGERS).
+    pub has_lingering: AtomicU32,
     /// Bytes that the node's programs may use together; 0: all that its machine has.
     pub memory_limit: AtomicU64,
     /// No relay reads a pipe with a higher number here (`st_ino`), or is about to.

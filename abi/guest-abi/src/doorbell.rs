@@ -340,6 +340,9 @@ pub const OP_ADMIT: u64 = 69;
 pub const OP_PIPE_SIZE: u64 = 70;
 /// Before shutdown(2) with `SHUT_WR` of a socket that may bring the bytes of a connection: `a1` = fd. Without this it could not be reset afterwards.
 pub const OP_HALF_CLOSE: u64 = 71;
+/// After close(2) of such a socket with a time to linger (`SO_LINGER`): `a1`, `a2` = its device and inode. Returns 1 while that is to wait, else 0.
+/// With zeros when one has got that time: [the node knows](crate::arena::NodeFacts::has_lingering) from then on.
+pub const OP_LINGERS: u64 = 76;
 /// The upper half of the options of [`OP_WAIT`] may name a child that the caller has just made. Then `-EAGAIN` may take some milliseconds, within
 /// which the end of a child is answered at once; only the daemon's signals cut that short.
 pub const WAIT_NEWEST_SHIFT: u32 = 32;
@@ -727,11 +730,13 @@ pub fn is_connections_option([level, option]: [u64; 2]) -> bool {
     level != SOL_SOCKET || !OF_THE_SOCKET.contains(&option)
 }
 
-/// Whether an option that a relayed connection's home has set is then set at the socket that brings its bytes, too: `SO_PASSCRED`, as both have to tell who sends.
+/// Whether an option that a relayed connection's home has set is then set at the socket that brings its bytes, too: `SO_PASSCRED`, as both have to tell who sends,
+/// and `SO_LINGER`, by which the shim knows that [a close may wait](OP_LINGERS).
 #[must_use]
 pub fn is_option_of_both([level, option]: [u64; 2]) -> bool {
+    const SO_LINGER: u64 = 13;
     const SO_PASSCRED: u64 = 16;
-    [level, option] == [SOL_SOCKET, SO_PASSCRED]
+    matches!([level, option], [SOL_SOCKET, SO_LINGER | SO_PASSCRED])
 }
 
 /// Whether a request of ioctl_tty(2) is `TCSETS`, `TCSETA` or `TCSETS2`, in one of their three forms.

@@ -210,6 +210,8 @@ pub enum ProcessesCall {
     Capacity { object: ObjectId, wanted: Option<u32> },
     /// Processes that move to the callee are going to open these paths there. Answered `Drained`.
     ExpectFiles(Vec<Vec<u8>>),
+    /// Whether the close of a relayed socket of the callee would still wait for its peer (socket(7), `SO_LINGER`). Answered `Is`.
+    Lingers { object: u64, waited_secs: u64 },
 }
 
 impl ProcessesCall {

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, PoisonError};
 
 /// The doorbell's operations, and what they are called in counts.
-const OPERATIONS: [(u64, &str); 73] = [
+const OPERATIONS: [(u64, &str); 74] = [
     (OP_START, "start"),
     (OP_FORK_PREPARE, "fork_prepare"),
     (OP_FORK_DONE, "fork_done"),
@@ -82,6 +82,7 @@ const OPERATIONS: [(u64, &str); 73] = [
     (OP_SCRIPT_CHILD, "script_child"),
     (OP_CPUID_SITES, "cpuid_sites"),
     (OP_LEAVE_BASELINE, "leave_baseline"),
+    (OP_LINGERS, "lingers"),
 ];
 /// What an operation without a name is counted as: a guest may ask anything.
 const OTHER: &str = "other";

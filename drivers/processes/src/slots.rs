@@ -223,6 +223,15 @@ impl SlotArena {
         self.0.facts.has_far_links.store(1, Ordering::Release);
     }
 
+    /// Publishes that relayed connections may have a time to linger.
+    pub(crate) fn note_lingering(&self) {
+        self.0.facts.has_lingering.store(1, Ordering::Release);
+    }
+
+    pub(crate) fn has_lingering(&self) -> bool {
+        self.0.facts.has_lingering.load(Ordering::Acquire) != 0
+    }
+
     /// Publishes that names of shared memory are about to be no longer found here.
     pub(crate) fn note_memory_left(&self) {
         self.0.facts.memory_left.fetch_add(1, Ordering::AcqRel);

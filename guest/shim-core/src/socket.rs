@@ -5,6 +5,7 @@
 pub const SOL_SOCKET: u64 = 1;
 pub const SO_TYPE: u64 = 3;
 pub const SO_SNDBUF: u64 = 7;
+pub const SO_LINGER: u64 = 13;
 pub const SO_PASSCRED: u64 = 16;
 pub const SO_PEERCRED: u64 = 17;
 pub const SO_RCVLOWAT: u64 = 18;

@@ -337,6 +337,15 @@ pub fn delivery_rate(socket: BorrowedFd<'_>) -> Option<u64> {
     Some(u64::from_ne_bytes(*info.get(DELIVERY_RATE_AT..)?.first_chunk()?)).filter(|rate| *rate > 0)
 }
 
+/// Whether a socket has a connection of TCP whose peer has not acknowledged its end (`tcpi_state` of `TCP_INFO`).
+#[must_use]
+pub fn is_end_unacknowledged(socket: BorrowedFd<'_>) -> bool {
+    /// `TCP_ESTABLISHED`, `TCP_FIN_WAIT1`, `TCP_CLOSE_WAIT`, `TCP_LAST_ACK`, `TCP_CLOSING`
+    const STATES: [u8; 5] = [1, 4, 8, 9, 11];
+    let info = get(socket, IPPROTO_TCP, libc::TCP_INFO).unwrap_or_default();
+    info.first().is_some_and(|state| STATES.contains(state))
+}
+
 /// The argument of listen(2) of a TCP socket that listens, which `TCP_INFO` has as `tcpi_sacked`.
 #[must_use]
 pub fn backlog(socket: BorrowedFd<'_>) -> Option<i32> {

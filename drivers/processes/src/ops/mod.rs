@@ -62,6 +62,7 @@ impl Node {
             OP_OWNER => self.handle_owner(call),
             OP_PIPE_SIZE => self.handle_pipe_size(call),
             OP_HALF_CLOSE => self.handle_half_close(call),
+            OP_LINGERS => self.handle_lingers(call),
             OP_GETPPID => self.handle_getppid(call),
             OP_GETPGID => self.handle_getpgid(call),
             OP_SETPGID => self.handle_setpgid(call),

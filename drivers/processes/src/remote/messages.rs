@@ -323,6 +323,9 @@ impl Handler for MeshFace {
                     node.homes.connections.is_backed_up(object, is_overdue),
                 )));
             }
+            ProcessesCall::Lingers { object, waited_secs } => {
+                reply.send(encode(&ProcessesAnswer::Is(node.lingers(object, waited_secs))));
+            }
             ProcessesCall::IsClosed { object } => {
                 let is_closed = node.is_closed(ObjectId { home: from, serial: object });
                 reply.send(encode(&ProcessesAnswer::Is(is_closed)));

@@ -67,6 +67,7 @@ pub(crate) use naming::unix::Binding;
 pub(crate) use relays::ancillary::Bearings;
 pub(crate) use relays::drain::{Dismissal, Written};
 pub(crate) use relays::holder_sockets::HaltedRelays;
+pub(crate) use relays::lingering::linger_of;
 pub(crate) use relays::pipe_ends::CarriedEnd;
 pub(crate) use relays::pump::{Socket, watch as watch_fd};
 pub(crate) use relays::relay::{Fixed, Relay, StandsFor};

@@ -394,7 +394,7 @@ fn with_daemon(thread: &Thread, context: &Context, number: u64, args: [u64; 6]) 
         _ => {}
     }
     record_lock::try_handle(thread, context, number, args)
-        .or_else(|| descriptor::try_handle(thread, number, args))
+        .or_else(|| descriptor::try_handle(thread, context, number, args))
         .or_else(|| ids::try_handle(thread, number, args))
         .or_else(|| kill::try_handle(thread, number, args))
         .or_else(|| pidfd::try_handle(thread, context, number, args))

@@ -6,7 +6,7 @@ use super::fs::{entries, fifo, path, recalled, removed, stale, status, tmpfile, 
 use super::io::{descriptor, epoll, terminal};
 use super::locks::{lease, record_lock};
 use super::mm::{aio, memory, pi_futex, robust, shared_memory, spread};
-use super::net::socket;
+use super::net::{linger, socket};
 use super::pseudo::{dev_shm, links, rewound};
 use super::task::ids;
 use super::time::{cpu_time, overrun, poll, timed};
@@ -318,7 +318,7 @@ fn open(thread: &Thread, number: u64, args: [u64; 6]) -> Quick {
 
 fn close(thread: &Thread, fd: i32) -> Quick {
     if has_daemon() {
-        if thread.process().remote.has(fd) {
+        if thread.process().remote.has(fd) || linger::may_be(host::fd_arg(fd)) {
             return Quick::Trap;
         }
         descriptor::note_closed(thread.process(), fd);

@@ -1,4 +1,4 @@
-import ctypes, fcntl, mmap, os, re, resource, select, signal, socket, struct, subprocess, sys, termios
+import ctypes, fcntl, mmap, os, re, resource, select, signal, socket, struct, subprocess, sys, termios, time
 from concurrent.futures import ThreadPoolExecutor
 from nodes import IS_FABRIC, attempt, move, next_node, stays
 
@@ -136,6 +136,39 @@ def connections():
         return attempt(end.recv, 1, socket.MSG_OOB), end.recv(9), end.recv(9), end.send(b'heard')
     talk(urge, be_urged)
     talk(lambda end, address: attempt(end.sendto, b'x', socket.MSG_FASTOPEN, address), lambda end: end.recv(1))
+
+def lingers():
+    """socket(7), SO_LINGER: the last close(2) waits until the peer has all or resets, the time is over, or a signal comes; not with unix(7)."""
+    def case(seconds, moves, is_late, serve, family=socket.AF_INET):
+        name = ('127.0.0.1', 0) if family == socket.AF_INET else f'\0lingers{os.getpid()}'
+        with socket.create_server(name, family=family) as listener:
+            listener.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+            (end := socket.socket(family)).connect(listener.getsockname())
+            peer = listener.accept()[0]
+        def linger(): end.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack('ii', 1, seconds))
+        heard, saying = os.pipe()
+        if not is_late: linger()
+        if (child := os.fork()) == 0:
+            peer.close(), end.recv(1), [move(os.getpid()) for _ in range(moves)], signal.signal(signal.SIGUSR1, lambda *_: None)
+            if is_late: linger()
+            end.sendall(bytes(100_000)), end.dup().close(), os.write(saying, b'.')
+            began = time.monotonic()
+            end.close(), os.write(saying, b'%d' % (time.monotonic() - began >= 1)), os._exit(0)
+        end.close(), peer.send(b'.'), os.read(heard, 1)
+        def returns(within): return bool(select.select([heard], [], [], within)[0])
+        print(serve(peer, child, returns), returns(20), seconds > 1 or os.read(heard, 1), os.waitpid(child, 0)[1], flush=True)
+    def read(peer): return len(peer.makefile('rb').read())
+    def write(peer, _, returns):
+        while not returns(.1): attempt(peer.send, b'late')
+    def interrupt(peer, child, returns):
+        while not returns(.1): os.kill(child, signal.SIGUSR1)
+        return read(peer)
+    case(600, 1, False, lambda peer, _, returns: (returns(.2), read(peer)))
+    case(600, 2, True, lambda peer, _, returns: (returns(.2), peer.close()))
+    case(600, 1, False, write)
+    case(1, 2, False, lambda peer, _, returns: (returns(20), read(peer)))
+    case(600, 1, False, interrupt)
+    case(600, 1, False, lambda peer, _, returns: (returns(20), read(peer)), socket.AF_UNIX)
 
 def backlogs():
     """listen(2): a client waits while the queue is full, until there is room or no listener; not if another one at its address has room."""

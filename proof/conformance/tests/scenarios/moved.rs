@@ -212,6 +212,9 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("who_attaches_stays_with_his_semaphores", |lab| apart(lab, "attachers")),
     Scenario::new("makers_of_ipc_take_turns", |lab| apart(lab, "makers")),
     Scenario::new("connections_end_and_urge", |lab| apart(lab, "connections")),
+    Scenario::new("relayed_connections_linger", |_| {
+        same_here(&Lab::start(3)?, include_str!("apart.py"), "lingers")
+    }),
     Scenario::new("clients_wait_for_full_queues", |lab| apart(lab, "backlogs")),
     // Each of these two leaves a thousand sockets with a daemon, which would slow down what follows.
     Scenario::new("any_number_of_ports_is_reached", |_| apart(&Lab::start(3)?, "listeners")),

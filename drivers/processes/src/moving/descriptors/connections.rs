@@ -15,7 +15,7 @@ use crate::moving::sharing::objects::Journey;
 use crate::node::{Node, lock};
 use crate::remote::{
     CarriedEnd, HaltedRelays, Holders, Object, Offer, PendingRelay, Purpose, Relay, Socket,
-    StandsFor, is_write_shut, ready_now,
+    StandsFor, is_write_shut, linger_of, ready_now,
 };
 use crate::slots::Numbered;
 use dunix_ids::{NodeId, ObjectId, Pid};
@@ -38,6 +38,8 @@ use std::sync::{Arc, Mutex};
 
 /// `SO_OOBINLINE`, `SO_RCVLOWAT`, `SO_RCVTIMEO`, `SO_SNDTIMEO`: the others are the home's.
 const OPTIONS: [u32; 4] = [10, 18, 20, 21];
+/// `SO_LINGER`, which goes along if it has a time.
+const LINGER: u32 = 13;
 /// `SO_ZEROCOPY`
 const ZERO_COPY: u32 = 60;
 
@@ -317,6 +319,7 @@ pub(crate) fn socket_image(
     let ids = [stat.st_uid, stat.st_gid].map(|id| guest_id(id, node.ids_base));
     let [Some(uid), Some(gid)] = ids else { return Ok(None) };
     let number = u32::try_from(node.arena.shown_number(stat.st_ino));
+    let options = OPTIONS.into_iter().chain(linger_of(fd).map(|_| LINGER));
     Ok(Some(SocketImage {
         number: number.map_err(|_| Errno::OVERFLOW)?,
         content: Vec::new(),
@@ -324,7 +327,7 @@ pub(crate) fn socket_image(
         gid,
         is_write_shut: is_write_shut(fd),
         flags: flags.bits(),
-        options: OPTIONS.iter().filter_map(|&o| Some((o, option_of(fd, o).ok()?))).collect(),
+        options: options.filter_map(|o| Some((o, option_of(fd, o).ok()?))).collect(),
     }))
 }
 
@@ -432,6 +435,9 @@ impl MadeConnection {
         fill(&ours, &socket.content)?;
         fill(&theirs, unsent)?;
         set_options(&theirs, socket)?;
+        if socket.options.iter().any(|(option, _)| *option == LINGER) {
+            node.arena.note_lingering();
+        }
         let known = (socket.number, [socket.uid, socket.gid]);
         let carried = make_known(node, &theirs, Numbered::Socket, known)?;
         let (object, stat) = (ObjectId { home: *home, serial: *object }, fstat(&theirs)?);

@@ -1,6 +1,7 @@
 //! Connections of this node whose bytes are relayed to whoever has them (a server's child that executes elsewhere). Names and
 //! options stay with the connection: what else there is to ask of it is asked here, also after its last byte, until the process closes it.
 
+use super::lingering::lingers;
 use super::rows;
 use crate::host;
 use crate::node::{Node, lock};
@@ -19,7 +20,7 @@ use dunix_wire::processes::image::RemoteKind;
 use litemap::LiteMap;
 use rustix::fs::fstat;
 use rustix::io::fcntl_dupfd_cloexec;
-use rustix::net::{AddressFamily, sockopt};
+use rustix::net::{AddressFamily, Shutdown, shutdown, sockopt};
 use std::ops::RangeInclusive;
 use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex};
@@ -34,7 +35,8 @@ const GET: u32 = 55;
 const QUESTIONS: [u32; 5] = [CONNECT, SET, GET, 51, 52];
 
 /// The first and the longest pause between looks whether a connection that has ended is closed.
-const LOOKS: RangeInclusive<Duration> = Duration::from_millis(2)..=Duration::from_secs(1);
+pub(super) const LOOKS: RangeInclusive<Duration> =
+    Duration::from_millis(2)..=Duration::from_secs(1);
 
 /// The connections, by the numbers that their objects had.
 #[derive(Clone, Debug, Default)]
@@ -133,6 +135,10 @@ impl Connected {
 impl Drop for Connected {
     fn drop(&mut self) {
         self.all.change(self.serial, |it| {
+            if it.kept_for.is_some() && lingers(&it.fd, Duration::ZERO) {
+                // It hangs up by that, and resets a peer who writes, as a closed one would.
+                let _ = shutdown(&it.fd, Shutdown::Read);
+            }
             // Else its peer waits for the close.
             (it.is_relayed, it.kept_for) = (false, it.kept_for.filter(|_| has_hung_up(&it.fd)));
         });

@@ -20,6 +20,7 @@
 //! - [`holder_sockets`] - relayed sockets at their holder
 //! - [`ancillary`] - what comes beside a socket's bytes
 //! - [`ballast`] - a half-closed socket can still be reset
+//! - [`lingering`] - a close waits for the peer
 
 pub(super) mod ancillary;
 mod ballast;
@@ -29,6 +30,7 @@ pub(super) mod drain;
 pub(super) mod filters;
 pub(super) mod holder_sockets;
 pub(super) mod home_sockets;
+pub(super) mod lingering;
 mod mailbox;
 pub(super) mod monitor;
 pub(super) mod pipe_ends;

@@ -276,7 +276,11 @@ impl Node {
             Err(_) => relay.note_reset(),
         }
         if relay.connection().is_some() {
-            relay.linger(connections::closed(relay.file())).await;
+            let closed = async {
+                connections::closed(relay.file()).await;
+                Box::pin(self.lingered(ObjectId { home, serial })).await;
+            };
+            relay.linger(closed).await;
         }
         self.tell(home, &ProcessesMessage::RelayClosed { object: serial });
         relay.set_done();

@@ -11,6 +11,7 @@ use crate::calls::Answer;
 use crate::calls::fs::{fifo, tmpfile, truncate};
 use crate::calls::locks::lease;
 use crate::calls::mm::spread;
+use crate::calls::net::linger;
 use crate::doorbell::{node_facts, ring};
 use crate::host;
 use crate::process::Process;
@@ -31,7 +32,12 @@ pub(crate) const TRACKED: u32 = 1024;
 const _: () = assert!(TRACKED as usize == 64 * REMOTE_FD_WORDS);
 
 /// Handles a call on the descriptor table.
-pub(crate) fn try_handle(thread: &Thread, number: u64, args: [u64; 6]) -> Option<Answer> {
+pub(crate) fn try_handle(
+    thread: &Thread,
+    context: &Context,
+    number: u64,
+    args: [u64; 6],
+) -> Option<Answer> {
     let process = thread.process();
     // SAFETY: the guest's own call.
     let close = || Answer::from(unsafe { host::call(number, args) });
@@ -45,7 +51,12 @@ pub(crate) fn try_handle(thread: &Thread, number: u64, args: [u64; 6]) -> Option
         }
         nr::CLOSE => {
             note_closed(process, host::int_arg(args[0]));
-            Some(Answer::PassOn)
+            let may_linger = linger::may_be(args[0]);
+            Some(if may_linger {
+                linger::close(thread, context.mask, args[0])
+            } else {
+                Answer::PassOn
+            })
         }
         nr::CLOSE_RANGE if host::uint_arg(args[2]) & !CLOSE_RANGE_UNSHARE == 0 => {
             let [first, last] = [args[0], args[1]].map(host::uint_arg);

@@ -1,7 +1,7 @@
 //! Sockets: ports and credentials are the fabric's.
 
 use super::receive::{self, CONTROL_AT, CONTROL_BYTES_AT};
-use super::unix;
+use super::{linger, unix};
 use crate::arch::frame::Context;
 use crate::arch::gadget::{self, NOT_BEGUN, Request};
 use crate::calls::Answer;
@@ -20,16 +20,17 @@ use crate::process::{has_connections, has_daemon, set_has_connections};
 use crate::thread::Thread;
 use core::net::{Ipv4Addr, Ipv6Addr};
 use dunix_guest_abi::doorbell::{
-    BIND_SHARED, OP_BIND, OP_BOUND, OP_CONNECT, OP_HALF_CLOSE, OP_KNOWS_SENDERS, OP_PASS,
-    OP_RECEIVED, OP_SEND, OP_SENT, REMOTE_FD_WORDS, is_connections_option, is_option_of_both,
+    BIND_SHARED, OP_BIND, OP_BOUND, OP_CONNECT, OP_HALF_CLOSE, OP_KNOWS_SENDERS, OP_LINGERS,
+    OP_PASS, OP_RECEIVED, OP_SEND, OP_SENT, REMOTE_FD_WORDS, is_connections_option,
+    is_option_of_both,
 };
 use dunix_guest_abi::network::{Destination, is_own};
 use dunix_shim_core::fcntl::{F_GETFL, F_SETFD, F_SETFL, O_NONBLOCK};
 use dunix_shim_core::io::PARTS_MAX;
 use dunix_shim_core::signal::SigSet;
 use dunix_shim_core::socket::{
-    AF_UNIX, MESSAGE_BYTES, MSG_ERRQUEUE, MSG_FASTOPEN, SO_DOMAIN, SO_PASSCRED, SO_PEERCRED,
-    SO_PROTOCOL, SOL_SOCKET,
+    AF_UNIX, MESSAGE_BYTES, MSG_ERRQUEUE, MSG_FASTOPEN, SO_DOMAIN, SO_LINGER, SO_PASSCRED,
+    SO_PEERCRED, SO_PROTOCOL, SOL_SOCKET,
 };
 use dunix_shim_core::stat::FileType;
 use dunix_shim_core::{Errno, nr};
@@ -83,7 +84,7 @@ pub(crate) fn try_handle(
         }
         nr::CONNECT => connect(thread, context, args),
         nr::GETSOCKOPT => Some(peer_credentials(args).into()),
-        nr::SETSOCKOPT => Some(pass_credentials(args).into()),
+        nr::SETSOCKOPT => Some(set_option(args).into()),
         nr::SENDTO if args[3] & MSG_FASTOPEN != 0 => {
             own_port(GuestAddr(args[4]), args[5])?;
             ask(thread, context, OP_CONNECT, [args[0], args[4], args[5], 0, 0, 0]).err()
@@ -375,14 +376,26 @@ fn wants_errors(number: u64, args: [u64; 6]) -> bool {
 /// Answers such a call if the connection is of TCP: no errors are relayed. The socket that brings its bytes would give those instead,
 /// as any of unix(7) does.
 fn tell_no_errors(thread: &Thread, mask: SigSet, fd: u64) -> Option<Attempt> {
+    match domain_at_home(thread, mask, fd) {
+        Ok(AF_UNIX) => Some(Attempt::Here(0)),
+        Ok(_) => Some(Attempt::Ended(Errno::EAGAIN.as_result())),
+        Err(attempt) => attempt,
+    }
+}
+
+/// The address family of a relayed connection; else what [`ask_connection`] says.
+pub(super) fn domain_at_home(
+    thread: &Thread,
+    mask: SigSet,
+    fd: u64,
+) -> Result<u32, Option<Attempt>> {
     let (mut domain, mut bytes) = (AF_UNIX, size_of::<u32>());
     let args = [fd, SOL_SOCKET, SO_DOMAIN, (&raw mut domain) as u64, (&raw mut bytes) as u64, 0];
-    Some(match ask_connection(thread, mask, nr::GETSOCKOPT, args)? {
+    match ask_connection(thread, mask, nr::GETSOCKOPT, args) {
         // The daemon has written it.
-        Attempt::Ended(0) if core::hint::black_box(domain) == AF_UNIX => Attempt::Here(0),
-        Attempt::Ended(0) => Attempt::Ended(Errno::EAGAIN.as_result()),
-        attempt => attempt,
-    })
+        Some(Attempt::Ended(0)) => Ok(core::hint::black_box(domain)),
+        attempt => Err(attempt),
+    }
 }
 
 /// The level and the name of the option that getsockopt(2) or setsockopt(2) is about.
@@ -406,7 +419,7 @@ pub(crate) fn ask_connection(
         // Its home has forgotten it.
         Attempt::Ended(result) if result == Errno::EBADF.as_result() => Attempt::Here(0),
         Attempt::Ended(0) if number == nr::SETSOCKOPT && is_option_of_both(option_named(args)) => {
-            Attempt::Ended(pass_credentials(args).map_or_else(Errno::as_result, u64::cast_signed))
+            Attempt::Ended(set_option(args).map_or_else(Errno::as_result, u64::cast_signed))
         }
         attempt => attempt,
     };
@@ -425,8 +438,8 @@ fn peer_credentials(args: [u64; 6]) -> Result<u64, Errno> {
     Ok(result)
 }
 
-/// setsockopt(2) of `SO_PASSCRED`: who sends from another node is nobody there unless the daemon says who he is.
-fn pass_credentials(args: [u64; 6]) -> Result<u64, Errno> {
+/// setsockopt(2). `SO_PASSCRED`: who sends from another node is nobody there unless the daemon says who he is. It is told of `SO_LINGER`, too.
+fn set_option(args: [u64; 6]) -> Result<u64, Errno> {
     // SAFETY: the guest's own call; does not wait.
     let result = unsafe { host::call(nr::SETSOCKOPT, args) }?;
     if option_named(args) == [SOL_SOCKET, SO_PASSCRED]
@@ -434,6 +447,9 @@ fn pass_credentials(args: [u64; 6]) -> Result<u64, Errno> {
         && domain_of(args[0]) == Ok(AF_UNIX)
     {
         let _ = ring(OP_KNOWS_SENDERS, [0; 4]);
+    }
+    if option_named(args) == [SOL_SOCKET, SO_LINGER] && linger::seconds_of(args[0]) != 0 {
+        let _ = ring(OP_LINGERS, [0; 4]);
     }
     Ok(result)
 }
@@ -457,7 +473,7 @@ fn asks_for_ports([fd, message, ..]: [u64; 6]) -> bool {
 }
 
 /// The address family of a socket.
-fn domain_of(fd: u64) -> Result<u32, Errno> {
+pub(super) fn domain_of(fd: u64) -> Result<u32, Errno> {
     option_of(fd, SO_DOMAIN)
 }
 
