@@ -42,6 +42,16 @@ fn start_with(
     program: &str,
     more: impl FnOnce(&mut Command) -> &mut Command,
 ) -> Option<Running> {
+    start_sized(test, "0.8", program, more)
+}
+
+/// The same of nodes that have so many CPUs.
+fn start_sized(
+    test: &str,
+    cpus: &str,
+    program: &str,
+    more: impl FnOnce(&mut Command) -> &mut Command,
+) -> Option<Running> {
     let lacks = dunix_lab::check_host(3, &["cpu"]);
     if !lacks.is_empty() {
         dunix_skip::skip(format!("this host lacks {lacks:?}"));
@@ -51,7 +61,7 @@ fn start_with(
     let name = format!("{test}-{}", std::process::id());
     let mut lab = Command::new(env!("CARGO_BIN_EXE_dunix"));
     let mut owner =
-        more(lab.args(["lab", "--nodes", "3", "--cpus-per-node", "0.8", "--name", &name]))
+        more(lab.args(["lab", "--nodes", "3", "--cpus-per-node", cpus, "--name", &name]))
             .args(["--", "sh", "-c", program])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())

@@ -1,6 +1,6 @@
 //! Where programs run, and where they go.
 
-use crate::{WAITS, listed, start, wait_until};
+use crate::{WAITS, listed, start, start_sized, wait_until};
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Command, Stdio};
@@ -97,6 +97,65 @@ fn placement_goes_by_nice_and_affinity() {
     let has_choice = std::thread::available_parallelism().unwrap().get() > 1;
     assert_eq!(usual, [false, false, has_choice, true]);
     assert_eq!(nice, [true, false, true, true]);
+}
+
+/// Children that execute nothing stay while a CPU is free. From a full node they are sent when they are made, or seen to work.
+#[test]
+fn forked_children_leave_a_full_node_only() {
+    const FORKS: &str = r#"
+import os, signal, sys, time
+def node(): return next(line.split()[1] for line in open('/proc/self/status') if line.startswith('Node:'))
+while sys.stdin.readline():
+    if os.fork() == 0:
+        while node() == 'n1' and time.process_time() < 0.2: sum(range(50000))
+        print(os.getpid(), node(), flush=True)
+        signal.pause()
+"#;
+    const FILLS: &str = "for i in 1 2 3 4 5 6 7 8; do while :; do :; done & done; echo full; wait";
+    // So many that there is room beside all else that counts: the parent, helpers, serving files.
+    let Some(mut lab) = start_sized("forks", "8", WAITS, |lab| lab) else { return };
+    let dunix = |arguments: &[&str]| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_dunix"));
+        command.args(["--fabric", &lab.name]).args(arguments);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped());
+        command
+    };
+    let lines_of = |guest: &mut Child| BufReader::new(guest.stdout.take().unwrap()).lines();
+    let mut parent = dunix(&["run", "--", "/usr/bin/python3", "-c", FORKS]).spawn().unwrap();
+    let mut lines = lines_of(&mut parent);
+    // Whether the next child has left, and its story at n1, which tells placement from balancing.
+    let mut fork = || {
+        parent.stdin.as_mut().unwrap().write_all(b"\n").unwrap();
+        let line = lines.next().unwrap().unwrap();
+        let (pid, node) = line.split_once(' ').unwrap();
+        if node != "n1" {
+            dunix(&["move", pid, "n1"]).output().unwrap();
+        }
+        (node != "n1", lab.ask(&["explain", pid]))
+    };
+    // After two that have worked, the third is placed when it is made.
+    let with_room = [fork(), fork(), fork()];
+    let mut crowd = dunix(&["run", "--local", "--", "sh", "-c", FILLS]).spawn().unwrap();
+    assert_eq!(lines_of(&mut crowd).next().unwrap().unwrap(), "full");
+    // One in eight starts here all the same; and any may stay because peers answer late.
+    let mut unseen = vec!["was made by fork for", "works, and goes to"];
+    wait_until(Duration::from_secs(60), || {
+        if let (true, story) = fork()
+            && !story.contains("did not move")
+        {
+            let tells = |how: &str, line: &str| line.contains(how) && line.contains("was busier");
+            unseen.retain(|how| !story.lines().any(|line| tells(how, line)));
+        }
+        unseen.is_empty()
+    });
+    for mut guest in [crowd, parent] {
+        guest.kill().unwrap();
+        guest.wait().unwrap();
+    }
+    lab.input.write_all(b"0\n").unwrap();
+    assert_eq!(lab.end(), 0);
+    assert!(with_room.iter().all(|(has_left, _)| !has_left), "{with_room:#?}");
+    assert!(unseen.is_empty(), "{unseen:?}");
 }
 
 /// Workers that wait for their first job for longer than their node looks at new children.
