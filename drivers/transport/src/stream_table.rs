@@ -107,7 +107,8 @@ impl StreamTable {
         let cell = state.cells.get(&header.id).cloned();
         drop(state);
         let Some(cell) = cell else { return Ok(()) };
-        cell.handle(tell, body).map_err(|violation| format!("stream {}: {violation}", header.id))
+        cell.handle(tell, body)
+            .map_err(|violation| format!("broke the rules of stream {}: {violation}", header.id))
     }
 
     pub(crate) fn remove(&self, id: u64) {
@@ -127,6 +128,6 @@ impl StreamTable {
 }
 
 fn offset_of(body: &Bytes) -> Result<u64, String> {
-    let bytes: [u8; 8] = body.as_ref().try_into().map_err(|_| "a bad offset".to_owned())?;
+    let bytes: [u8; 8] = body.as_ref().try_into().map_err(|_| "sent a bad offset".to_owned())?;
     Ok(u64::from_le_bytes(bytes))
 }

@@ -9,11 +9,16 @@ use dunix_wire::{
     beacon::{BEACON_GROUP, BEACON_PORT, Beacon},
     frame::{HEADER_BYTES, Header, Hello, Kind, Lane, PROTOCOL_VERSION},
 };
-use rustix::net::netdevice::name_to_index;
+use rustix::{
+    fs::{MemfdFlags, memfd_create},
+    net::netdevice::name_to_index,
+};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject};
 use std::{
+    fs::File,
     net::{Ipv6Addr, SocketAddrV6},
-    sync::Arc,
+    os::fd::AsRawFd,
+    sync::{Arc, LazyLock},
     time::{Duration, Instant},
 };
 use support::{FABRIC, NONSENSE, Namespace, Node, PATIENCE, Seen, Segment, TOPIC, config, pair};
@@ -25,6 +30,31 @@ use tokio::{
 
 /// Long enough for several beacons and the dials that follow them.
 const A_WHILE: Duration = Duration::from_secs(3);
+
+/// What the nodes of all these tests warn of. So no two tests break the protocol in the same way.
+struct Warnings(Arc<File>);
+
+impl Warnings {
+    /// Has them kept from now on, at the latest.
+    fn keep() -> &'static Warnings {
+        static ALL: LazyLock<Warnings> = LazyLock::new(|| {
+            let file = memfd_create("warnings", MemfdFlags::CLOEXEC).expect("memory");
+            let file = Arc::new(File::from(file));
+            let lines = tracing_subscriber::fmt().with_ansi(false).with_writer(file.clone());
+            lines.with_max_level(tracing::Level::WARN).init();
+            Warnings(file)
+        });
+        &ALL
+    }
+
+    #[track_caller]
+    fn assert_cut_off(&self, peer: u32, reason: &str) {
+        let path = format!("/proc/self/fd/{}", self.0.as_raw_fd());
+        let all = std::fs::read_to_string(path).expect("readable");
+        let wanted = format!("is cut off: {reason} peer=n{peer}\n");
+        assert!(all.contains(&wanted), "{wanted}is not among\n{all}");
+    }
+}
 
 /// Three nodes that have seen each other come up.
 async fn three() -> (Segment, Vec<Node>) {
@@ -298,9 +328,11 @@ async fn silent_strangers_keep_nobody_out() {
 
 #[tokio::test]
 async fn malformed_bytes_end_the_connection_and_nothing_else() {
-    let segment = Segment::new(2);
+    let (warnings, segment) = (Warnings::keep(), Segment::new(3));
     let ca = Arc::new(keys::make_ca(FABRIC).expect("keys"));
     let mut two = Node::start(&segment.places[1], &ca, 2).await;
+    let bystander = Node::start(&segment.places[2], &ca, 3).await;
+    two.until_up(3).await;
     let (runtime, address) = find(&segment.places[0]).await;
 
     // Bytes that are not TLS.
@@ -318,7 +350,12 @@ async fn malformed_bytes_end_the_connection_and_nothing_else() {
         &Header { kind: Kind::Call, topic: Some(TOPIC), length: u32::MAX, id: 1 }.encode(),
         &Header { kind: Kind::StreamData, topic: None, length: 1, id: 0 }.encode(),
     ];
-    for bytes in nonsense {
+    let reasons = [
+        "malformed frame: unknown frame kind 119",
+        "malformed frame: a Call frame of 4294967295 bytes",
+        "the peer sent StreamData of None on the Control lane",
+    ];
+    for (bytes, reason) in nonsense.into_iter().zip(reasons) {
         let (ca, bytes) = (ca.clone(), bytes.to_vec());
         let spoken = runtime.spawn(async move {
             let mut lanes = ByHand::link(&ca, address).await;
@@ -332,7 +369,12 @@ async fn malformed_bytes_end_the_connection_and_nothing_else() {
         timeout(PATIENCE, spoken).await.expect("closed").expect("refused");
         two.until_up(1).await;
         two.until_down(1).await;
+        warnings.assert_cut_off(1, reason);
+        let answer = two.mesh.call(NodeId(3), TOPIC, b"there".to_vec(), PATIENCE).await;
+        assert_eq!(answer.expect("answered"), b"there".as_slice());
     }
+    drop(bystander);
+    two.until_down(3).await;
 
     // The node is well: a real node 1 joins.
     runtime.shutdown_background();
@@ -385,14 +427,21 @@ async fn who_reads_nothing_is_cut_off() {
 
 #[tokio::test]
 async fn a_frame_that_comes_again_or_too_late_ends_the_link() {
-    let segment = Segment::new(2);
+    let (warnings, segment) = (Warnings::keep(), Segment::new(2));
     let ca = Arc::new(keys::make_ca(FABRIC).expect("keys"));
     let mut two = Node::start(&segment.places[1], &ca, 2).await;
     let (runtime, address) = find(&segment.places[0]).await;
     let head = |kind, topic, length| Header { kind, topic, length, id: 2 }.encode().to_vec();
     let open = head(Kind::StreamOpen, Some(TOPIC), 0);
     let late = [head(Kind::StreamFinish, None, 0), head(Kind::StreamData, None, 1), vec![0]];
-    for bytes in [open.repeat(2), [open, late.concat()].concat()] {
+    let breaches = [
+        (open.repeat(2), "the peer opened a stream with number 2"),
+        (
+            [open, late.concat()].concat(),
+            "the peer broke the rules of stream 2: bytes or an end after the stream's end",
+        ),
+    ];
+    for (bytes, reason) in breaches {
         let ca = ca.clone();
         let spoken = runtime.spawn(async move {
             let mut lanes = ByHand::link(&ca, address).await;
@@ -403,17 +452,21 @@ async fn a_frame_that_comes_again_or_too_late_ends_the_link() {
         // Sooner than for its silence.
         assert!(timeout(A_WHILE, spoken).await.expect("closed").expect("no panic"));
         while !matches!(two.next().await, Seen::Peer(PeerEvent::Down(_))) {}
+        warnings.assert_cut_off(1, reason);
     }
     runtime.shutdown_background();
 }
 
 #[tokio::test]
 async fn who_sends_a_malformed_message_loses_the_founder() {
+    let warnings = Warnings::keep();
     let (_segment, mut nodes) = three().await;
     let [founder, offender, other] = &mut nodes[..] else { panic!("three") };
     offender.mesh.send(NodeId(3), TOPIC, NONSENSE.to_vec()).expect("sent");
     founder.until_down(2).await;
     offender.until_down(1).await;
+    warnings.assert_cut_off(2, "malformed message of Processes");
+    warnings.assert_cut_off(2, "n3 says that it has broken the protocol");
     let answer = other.mesh.call(NodeId(1), TOPIC, b"there".to_vec(), PATIENCE).await;
     assert_eq!(answer.expect("answered"), b"there".as_slice());
     assert!(other.seen.try_recv().is_err(), "who was sent it has lost nobody");
