@@ -13,6 +13,7 @@ use crate::{
 use dunix_admin_api::NodeState;
 use dunix_ids::NodeId;
 use dunix_lab::STORE_DIRECTORY;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde::Serialize;
 use std::{
     fs::File,
@@ -69,10 +70,20 @@ pub async fn run(fabric: &Fabric, args: &LogsArgs) -> Result<(), Failure> {
         print(&mut logs, args.json)?;
         match (is_all, args.follow) {
             (true, false) => return Ok(()),
+            (true, true) if is_unread() => {
+                return Err(io::Error::from(io::ErrorKind::BrokenPipe).into());
+            }
             (true, true) => tokio::time::sleep(LOOK_EVERY).await,
             (false, _) => {}
         }
     }
+}
+
+/// Whether the output's reader has left, as `grep -m 1` does. The next write would tell, but a log may be quiet for days.
+fn is_unread() -> bool {
+    let stdout = io::stdout();
+    let mut ends = [PollFd::new(&stdout, PollFlags::empty())];
+    poll(&mut ends, Some(&Timespec::default())).is_ok_and(|count| count > 0)
 }
 
 /// By name, or number alone, as elsewhere.

@@ -7,6 +7,7 @@ mod faults;
 mod first_node;
 mod keys;
 mod lease;
+mod logs;
 mod outside;
 mod pids;
 mod power;

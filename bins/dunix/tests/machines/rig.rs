@@ -18,7 +18,7 @@ const ENDS_WITHIN: Timespec = Timespec { tv_sec: 25, tv_nsec: 0 };
 /// What a node whose daemon was killed takes to end, many times over.
 const SOON: Duration = Duration::from_secs(10);
 /// More than anything that a test waits for may take.
-const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 /// How often a test looks.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
