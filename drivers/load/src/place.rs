@@ -36,8 +36,8 @@ pub struct Program<'a> {
     pub parent_host_pid: Option<u32>,
     /// The node of the volume that it works in; `None`: the tree's.
     pub files: Option<NodeId>,
-    /// The nodes where its streams lead.
-    pub partners: &'a [NodeId],
+    /// What its streams lead to, and where.
+    pub partners: &'a [(Tied, NodeId)],
     pub seen: Seen,
     /// The memory that would go with it, MiB.
     pub memory_mib: u32,
@@ -122,7 +122,7 @@ impl Load {
                 let partners = program
                     .partners
                     .iter()
-                    .copied()
+                    .map(|(_, node)| *node)
                     .filter(|node| peers.contains(node) && self.seems_free(*node));
                 let other = partners.chain([first]).find(|node| *node != likely);
                 [likely, other.unwrap_or(second)]
@@ -310,7 +310,7 @@ impl Load {
     fn ties(&self, program: &Program<'_>) -> Vec<Tie> {
         let mesh = &self.shared.mesh;
         let files = (Tied::Files, program.files.unwrap_or_else(|| mesh.founder()));
-        let streams = program.partners.iter().map(|node| (Tied::Stream, *node));
+        let streams = program.partners.iter().copied();
         let state = self.shared.lock();
         let coordinate = |node| match node == mesh.node() {
             true => Some(state.coordinate),

@@ -11,7 +11,7 @@ use dunix_guest_abi::doorbell::{
 use dunix_ids::{NodeId, ObjectId, Pid, VolumeId};
 use dunix_linux::Errno;
 use dunix_linux::description_locks::{LockAct, PartLock};
-use dunix_placement::{ChildDid, NodeLoad};
+use dunix_placement::{ChildDid, NodeLoad, Tied};
 use dunix_transport::Mesh;
 use dunix_wire::processes::kernel::Kernel;
 use dunix_wire::processes::processor::{Baseline, Processor};
@@ -197,8 +197,8 @@ pub struct Priority {
 pub struct Ties {
     /// That of its working directory.
     pub volume: Option<VolumeId>,
-    /// The nodes that have the pipes, sockets and terminals of its standard streams.
-    pub partners: Vec<NodeId>,
+    /// The nodes that have the pipes, sockets and terminals of its standard streams; those of unmovable partners first.
+    pub partners: Vec<(Tied, NodeId)>,
     /// Memory that it holds, MiB, and loses by an exec.
     pub resident_mib: u32,
 }

@@ -7,7 +7,9 @@ use crate::node::Node;
 use crate::remote::directory;
 use dunix_ids::{Ino, Pid};
 use dunix_linux::treatment::processors_of;
-use std::collections::BTreeMap;
+use dunix_placement::Tied;
+use dunix_wire::processes::image::RemoteKind;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 impl Priority {
@@ -33,22 +35,38 @@ impl Node {
     fn find_ties(&self, pid: Pid, host_tid: u32) -> Ties {
         let remote = self.look(|state| Some(state.locals.get(&pid)?.remote.snapshot()));
         let remote = remote.unwrap_or_default();
-        // By what it is, so that a stream counts once.
-        let mut partners = BTreeMap::new();
+        // By what it is, so that a stream counts once, and so does `dunix run`.
+        let mut partners = BTreeSet::new();
         for number in 0..3 {
             let Ok(link) = crate::host::link(host_tid, &format!("fd/{number}")) else { continue };
-            let is_stream =
-                crate::host::number_of(&link).is_some() || link.starts_with(b"/dev/pts/");
-            let far = remote.get(number).map(|fd| fd.object).or_else(|| remote.relayed_to(&link));
+            let called = remote.get(number);
+            let is_terminal = link.starts_with(b"/dev/pts/")
+                || called.is_some_and(|fd| matches!(fd.what, RemoteKind::Terminal { .. }));
+            let is_stream = crate::host::number_of(&link).is_some() || is_terminal;
+            let far = called.map(|fd| fd.object).or_else(|| remote.relayed_to(&link));
             let node = far.map(|object| object.home).or(is_stream.then_some(self.id));
-            partners.extend(node.map(|node| (link, node)));
+            partners.extend(node.map(|node| {
+                match is_terminal || is_pipe_of_run(host_tid, number, &link, far.is_some()) {
+                    true => (Tied::Unmovable, node, None),
+                    false => (Tied::Stream, node, Some(link)),
+                }
+            }));
         }
         let directory = directory(self, host_tid, "cwd").ok().and_then(|(_, inode)| inode);
         let resident = Status::of(host_tid, self.ids_base).map_or(0, |it| it.resident_bytes);
         Ties {
             resident_mib: u32::try_from(resident >> 20).unwrap_or(u32::MAX),
             volume: directory.map(|inode| Ino(inode).volume()),
-            partners: partners.into_values().collect(),
+            partners: partners.into_iter().map(|(what, node, _)| (what, node)).collect(),
         }
     }
+}
+
+/// Whether a descriptor with this link is a pipe of `dunix run`: open to all, as pipe(2) makes none, and this daemon's or relayed to its home.
+fn is_pipe_of_run(host_tid: u32, number: i32, link: &[u8], is_far: bool) -> bool {
+    link.starts_with(b"pipe:")
+        && rustix::fs::stat(format!("/proc/{host_tid}/fd/{number}")).is_ok_and(|stat| {
+            stat.st_mode & 0o777 == 0o666
+                && (is_far || stat.st_uid == rustix::process::geteuid().as_raw())
+        })
 }

@@ -58,6 +58,8 @@ pub struct Weights {
     pub stream_centi: u32,
     /// The same of each millisecond of a round trip to its other end. Bytes flow meanwhile.
     pub stream_ms_centi: u32,
+    /// As how many streams a partner counts that cannot move: the way to one that can may get shorter.
+    pub unmovable_streams: u32,
     /// The same of a round trip to the node that has the files, for which a program waits.
     pub files_ms_centi: u32,
     /// The same of each GiB of memory that has to go along.
@@ -78,6 +80,7 @@ impl Weights {
         inertia_centi: 0,
         stream_centi: 5,
         stream_ms_centi: 5,
+        unmovable_streams: 2,
         files_ms_centi: 20,
         gib_centi: 50,
         pressure_centi: 4,
@@ -135,11 +138,13 @@ pub struct Tie {
 }
 
 /// What a [`Tie`] is.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Tied {
     /// The volume that the program works in.
     Files,
-    /// The other end of a pipe, a socket or a terminal.
+    /// A partner that never leaves its node: a terminal, or `dunix run` with all its pipes.
+    Unmovable,
+    /// The other end of any other pipe or socket.
     Stream,
 }
 
@@ -234,9 +239,14 @@ pub fn settle(
     answers: &[(NodeId, Option<NodeLoad>)],
 ) -> (NodeId, Reason) {
     let (node, why) = best(input, answers);
-    match best(&PlacementInput { ties: &[], ..*input }, answers) {
-        (by_load, _) if by_load != node => (node, Reason::Nearer { than: by_load }),
-        _ => (node, why),
+    let (by_load, _) = best(&PlacementInput { ties: &[], ..*input }, answers);
+    if by_load == node {
+        return (node, why);
+    }
+    let alike = Weights { unmovable_streams: 1, ..input.weights };
+    match best(&PlacementInput { weights: alike, ..*input }, answers) {
+        (than, _) if than != node => (node, Reason::Unmovable { than }),
+        _ => (node, Reason::Nearer { than: by_load }),
     }
 }
 
@@ -287,9 +297,11 @@ fn cost(input: &PlacementInput<'_>, node: NodeId, load: &NodeLoad) -> (bool, u64
 
 /// What it costs to use something of another node from here.
 fn price(tie: &Tie, here: &Coordinate, weights: Weights) -> u64 {
+    let streams = |count| (weights.stream_centi * count, weights.stream_ms_centi * count);
     let (flat, of_ms) = match tie.what {
         Tied::Files => (0, weights.files_ms_centi),
-        Tied::Stream => (weights.stream_centi, weights.stream_ms_centi),
+        Tied::Unmovable => streams(weights.unmovable_streams),
+        Tied::Stream => streams(1),
     };
     let way = tie.coordinate.map(|there| distance(here, &there)).unwrap_or_default();
     u64::from(flat) + u64::try_from((way * of_ms).as_millis()).unwrap_or(u32::MAX.into())

@@ -18,6 +18,7 @@ pub enum Reason {
     NoBetter { here: NodeLoad, there: NodeLoad },
     NobodyAnswered { load: NodeLoad },
     Nearer { than: NodeId },
+    Unmovable { than: NodeId },
 }
 
 impl fmt::Display for Reason {
@@ -30,6 +31,9 @@ impl fmt::Display for Reason {
                     f,
                     "its files and streams are nearer than to {than}, which its load would have chosen"
                 )
+            }
+            Reason::Unmovable { than } => {
+                write!(f, "its terminal or dunix run, which cannot move, is nearer than to {than}")
             }
             Reason::Spread => f.write_str("it was this node's turn (spread)"),
             Reason::Alone => f.write_str("no other node is up"),

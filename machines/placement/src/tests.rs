@@ -179,6 +179,25 @@ fn a_partner_draws_but_not_to_a_node_that_is_much_busier() {
 }
 
 #[test]
+fn a_partner_that_cannot_move_draws_more_than_one_that_can() {
+    let at = |ms: i32| Coordinate { point_ns: [ms * 1_000_000, 0], ..Coordinate::default() };
+    // Between a stream's node and that of another partner, which has more to do.
+    let between = |what, ms, runnable| {
+        let tie = |what, node, ms| Tie { what, node: NodeId(node), coordinate: Some(at(ms)) };
+        let ties = [tie(Tied::Stream, 1, 0), tie(what, 3, ms)];
+        let input = PlacementInput { ties: &ties, ..input(&PEERS, Wish::Best, load(64, 32)) };
+        let other = NodeLoad { coordinate: at(ms), ..load(runnable, 32) };
+        settle(&input, &[(NodeId(1), Some(load(8, 32))), (NodeId(3), Some(other))])
+    };
+    assert_eq!(between(Tied::Stream, 0, 9).0, NodeId(1));
+    let (node, why) = between(Tied::Unmovable, 0, 9);
+    let words = "its terminal or dunix run, which cannot move, is nearer than to n1";
+    assert_eq!((node, &*why.to_string()), (NodeId(3), words));
+    assert_eq!(between(Tied::Unmovable, 0, 12).0, NodeId(1));
+    assert_eq!(between(Tied::Unmovable, 5, 12).0, NodeId(3));
+}
+
+#[test]
 fn a_node_far_from_the_files_is_taken_only_if_the_near_ones_are_much_busier() {
     let at = |ms: i32| Coordinate { point_ns: [ms * 1_000_000, 0], ..Coordinate::default() };
     let ties = [Tie { what: Tied::Files, node: NodeId(1), coordinate: Some(at(0)) }];

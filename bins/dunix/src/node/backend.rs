@@ -576,7 +576,7 @@ fn further_ends(direction: Direction) -> Result<(OwnedFd, OwnedFd), Errno> {
 }
 
 /// A pipe that who has an end may open by that one's name, as in `echo >/dev/stderr`. It stays this daemon's, by which moves know that they
-/// cannot take it along.
+/// cannot take it along; placement knows it by its mode.
 fn open_to_all() -> Result<(OwnedFd, OwnedFd), Errno> {
     let (read, write) = pipe_with(PipeFlags::CLOEXEC)?;
     fchmod(&read, Mode::from_raw_mode(0o666))?;
