@@ -101,6 +101,7 @@ fn placement_goes_by_nice_and_affinity() {
 
 /// Children that execute nothing stay while a CPU is free. From a full node they are sent when they are made, or seen to work.
 #[test]
+#[ignore = "takes all processors: part of `cargo xtask test --full`"]
 fn forked_children_leave_a_full_node_only() {
     const FORKS: &str = r#"
 import os, signal, sys, time
