@@ -165,6 +165,15 @@ impl Held {
         self.fleeting.remove(&ino) || recall != Recall::Fleeting(ino)
     }
 
+    /// What recalls are about to take from the kernel is not known here any more.
+    pub(crate) fn begin_recall(&mut self, recalls: &[Recall]) {
+        for recall in recalls {
+            if let Recall::End(ino, _) | Recall::Pages(ino) | Recall::Attr(ino) = *recall {
+                self.leased.entry(ino).and_modify(|lent| lent.attr = None);
+            }
+        }
+    }
+
     /// An inode is being recalled. Returns when it was lent.
     pub(crate) fn note_recall(&mut self, ino: Ino) -> Option<Instant> {
         self.rights.note_recall(ino);

@@ -174,7 +174,10 @@ impl Mount {
     fn begin_recall(self: &Arc<Self>, recalls: &[Recall]) {
         // Before they are counted: who has taken a prefetched answer has read the count by then.
         self.with_delegated(|delegated| delegated.prefetched.recall(recalls));
-        *self.recalls.write().unwrap_or_else(PoisonError::into_inner) += 1;
+        let mut count = self.recalls.write().unwrap_or_else(PoisonError::into_inner);
+        // In one step: who reads the new count makes no answer of what they take.
+        self.held().begin_recall(recalls);
+        *count += 1;
     }
 
     /// Makes the kernel forget everything: the authority cannot recall it any more.
@@ -464,7 +467,15 @@ impl Volume for Mount {
         }
         let recalls_before = self.recall_count();
         let changed = Changed::by(&request);
-        let changes_before = self.held().changes.count(changed.map(Changed::named));
+        let mut held = self.held();
+        let attr_before = match request {
+            FileRequest::Write { ino, .. } if self.files.0.volume == VolumeId::TREE => {
+                held.attr(ino)
+            }
+            _ => None,
+        };
+        let changes_before = held.changes.count(changed.map(Changed::named));
+        drop(held);
         let opening = match &request {
             FileRequest::Open { ino, open } => Some((Some(*ino), *open)),
             FileRequest::Create { open, .. } => Some((None, *open)),
@@ -514,6 +525,7 @@ impl Volume for Mount {
                 }
                 _ => None,
             },
+            attr_before,
             changed,
             changes_before,
             changing,

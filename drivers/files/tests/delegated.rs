@@ -8,8 +8,8 @@ use proptest::{collection::vec, prelude::*, test_runner::TestRunner};
 use std::{
     cell::Cell,
     fs::{self, File},
-    io::{ErrorKind, Write},
-    os::unix::fs::{FileExt, OpenOptionsExt},
+    io::{ErrorKind, Seek, SeekFrom, Write},
+    os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt},
     path::Path,
     time::Instant,
 };
@@ -54,6 +54,60 @@ fn who_is_alone_with_a_file_asks_little() {
         assert!(calls < 2000, "{calls} calls for 20,000 reads and writes");
         let whole: Vec<u8> = (0..10_000_u64).flat_map(u64::to_le_bytes).collect();
         assert!(fs::read(fabric.at(2, "f")).expect("read") == whole);
+    });
+}
+
+/// All that a write changes, but for the blocks, and what other changes do.
+fn shown(file: &File) -> impl PartialEq + std::fmt::Debug + use<> {
+    let it = file.metadata().expect("stat");
+    (it.len(), (it.mtime(), it.mtime_nsec()), (it.ctime(), it.ctime_nsec()), it.mode(), it.nlink())
+}
+
+#[test]
+fn who_is_alone_with_a_file_knows_its_attributes() {
+    in_private_namespace("who_is_alone_with_a_file_knows_its_attributes", || {
+        let fabric = Fabric::start(3, Shared::View, |lower| drop(shell(lower, "echo old > f")));
+        let append = |node| File::options().append(true).open(fabric.at(node, "f")).expect("open");
+        let (mut file, mut other) = (append(1), append(2));
+        for round in 0..4 {
+            let (mut size, mut last) = (file.metadata().expect("stat").len(), None);
+            let is_silent = |_| {
+                let before = fabric.nodes.calls();
+                file.write_all(b"line\n").expect("write");
+                size += 5;
+                let seen = file.metadata().expect("stat");
+                let time = seen.modified().ok();
+                assert!(last.replace(time) <= Some(time));
+                assert_eq!((seen.len(), file.seek(SeekFrom::End(0)).expect("seek")), (size, size));
+                fabric.nodes.calls() == before
+            };
+            assert!((0..10_000).any(is_silent), "each line is asked for");
+            match round {
+                0 => {}
+                1 => other.write_all(b"other\n").expect("write"),
+                2 => drop(shell(&fabric.mounts[1], "chmod 600 f")),
+                _ => fs::remove_file(fabric.at(2, "f")).expect("unlink"),
+            }
+            assert_eq!(shown(&file), shown(&other), "{round}");
+        }
+    });
+}
+
+#[test]
+fn a_write_that_is_lost_does_not_count_for_the_size() {
+    in_private_namespace("a_write_that_is_lost_does_not_count_for_the_size", || {
+        let fabric = Fabric::start(2, Shared::View, |lower| {
+            shell(lower, "mkdir ../upper; mount -t tmpfs -o size=300m none ../upper");
+        });
+        let file = open(&fabric.at(1, "f"));
+        take(&fabric, &file);
+        let (upper, flags) =
+            (fabric.lower.with_file_name("upper"), rustix::mount::MountFlags::empty());
+        rustix::mount::mount_remount(upper, flags, "size=64k").expect("remount");
+        let written = file.write_all_at(&vec![7; 128 << 10], 0).and_then(|()| file.sync_all());
+        assert_eq!(written.map_err(|error| error.kind()), Err(ErrorKind::StorageFull));
+        assert_eq!(shown(&file), shown(&open(&fabric.at(0, "f"))));
+        shell(&fabric.lower, "umount --lazy ../upper");
     });
 }
 

@@ -92,7 +92,8 @@ impl From<Errno> for Not {
 const ASK: Not = Not::Here(Referral::Authority);
 const END: Not = Not::Here(Referral::End);
 /// With any of these bits a file may be running somewhere, or lose a privilege when it is cut.
-const PROGRAM_BITS: u32 = 0o6111;
+const PROGRAM_BITS: u32 = SET_ID_BITS | 0o111;
+const SET_ID_BITS: u32 = 0o6000;
 /// With more it begins anew.
 const MISSED_MAX: usize = 1 << 13;
 const ATTR_LEASED: Lease = Lease { attr: true, entry: false };
@@ -383,13 +384,11 @@ impl Delegation {
     /// So many bytes are about to be written at an offset, or at the end.
     fn notice_write(&mut self, ino: Ino, offset: Option<u64>, bytes: u32, unprivileged: bool) {
         let has_lost = unprivileged && self.tree.drop_privilege(ino);
-        if let Ok(Attr { size, blocks, .. }) = self.known(ino)
-            && let offset = offset.unwrap_or(size)
-            && offset <= size
-            && size.div_ceil(SECTOR_BYTES) <= blocks
+        if let Ok(attr) = self.known(ino)
+            && let Some(size) = size_after_write(&attr, offset, bytes)
             && !has_lost
         {
-            self.write = Some((ino, offset.saturating_add(bytes.into()).max(size)));
+            self.write = Some((ino, size));
         }
         self.unknown.insert(ino);
     }
@@ -405,8 +404,7 @@ impl Delegation {
         if let Some((_, size)) = self.write.take_if(|(of, _)| *of == ino)
             && let Ok(attr) = self.tree.attr_mut(ino)
         {
-            let blocks = attr.blocks.max(size.div_ceil(BLOCK_BYTES) * (BLOCK_BYTES / SECTOR_BYTES));
-            *attr = Attr { size, blocks, mtime: at, ctime: attr.ctime.max(at), ..*attr };
+            *attr = with_size(attr, size, at);
             self.unknown.remove(&ino);
         }
     }
@@ -442,6 +440,26 @@ impl Answer {
     fn of(result: Result<FileReply, Errno>) -> Answer {
         Answer { result, payload: Vec::new(), change: None }
     }
+}
+
+/// What a write of so many bytes, at an offset or at the end, makes of the attributes of a file of the tree if it is told with this time. `None`: only
+/// the authority knows, for the file has holes, or privileges that a writer may take from it.
+#[must_use]
+pub fn attr_after_write(attr: &Attr, offset: Option<u64>, bytes: u32, at: Time) -> Option<Attr> {
+    let is_plain = attr.mode & SET_ID_BITS == 0 && !attr.xattrs;
+    Some(with_size(attr, size_after_write(attr, offset, bytes).filter(|_| is_plain)?, at))
+}
+
+/// `None`: there is a hole then.
+fn size_after_write(attr: &Attr, offset: Option<u64>, bytes: u32) -> Option<u64> {
+    let offset = offset.unwrap_or(attr.size);
+    (offset <= attr.size && attr.size.div_ceil(SECTOR_BYTES) <= attr.blocks)
+        .then(|| offset.saturating_add(bytes.into()).max(attr.size))
+}
+
+fn with_size(attr: &Attr, size: u64, at: Time) -> Attr {
+    let blocks = attr.blocks.max(size.div_ceil(BLOCK_BYTES) * (BLOCK_BYTES / SECTOR_BYTES));
+    Attr { size, blocks, mtime: at, ctime: attr.ctime.max(at), ..*attr }
 }
 
 /// The names of directories that a question looks at, moves or takes away.

@@ -251,7 +251,8 @@ impl Served {
         if data_of(done.request).next().is_some() {
             *lock(&self.has_room) = (false, Instant::now() + SHORT_AFTER_LOSS);
         }
-        outcome
+        // Its node has counted it for the attributes.
+        outcome.recalling(data_of(done.request).map(|ino| (from, Recall::Attr(ino))))
     }
 
     /// Adds to the answer to another node's change what its kernel is about to ask. May block.

@@ -8,7 +8,8 @@ use crate::{
     mapped::{cuts, data_of},
 };
 use dunix_ids::Ino;
-use dunix_wire::files::{Change, FileAnswer, FileReply, FileRequest, OpenMode, OwnFile};
+use dunix_volume::delegation::attr_after_write;
+use dunix_wire::files::{Attr, Change, FileAnswer, FileReply, FileRequest, OpenMode, OwnFile};
 
 /// Further into a file each write is asked for: its store may have no such offset (`EFBIG`).
 const OFFSET_MAX: u64 = 1 << 40;
@@ -33,6 +34,7 @@ impl Delegated {
         &mut self,
         request: &FileRequest,
         payload: &[u8],
+        attr: Option<&Attr>,
         opens: impl FnOnce(Ino) -> u32,
     ) -> Option<Turn> {
         match *request {
@@ -55,12 +57,15 @@ impl Delegated {
                     std::mem::replace(&mut file.has_pages, opens(ino) > 1).then_some(ino);
                 let (bytes, at) = (u32::try_from(payload.len()).ok()?, self.outlook.now());
                 let answer = FileAnswer::of(Ok(FileReply::Written(bytes)));
-                self.keep(ino, (!append).then_some(offset), payload);
+                let offset = (!append).then_some(offset);
+                let after = attr.and_then(|attr| attr_after_write(attr, offset, bytes, at));
+                let after = after.into_iter().collect();
+                self.keep(ino, offset, payload);
                 let answering = self.directories.iter_mut().filter(|dir| dir.ended.is_none());
                 answering.for_each(|dir| dir.delegation.written(ino, at));
                 let change = Change::Made { request: request.clone(), bytes, ino: Ino(0), at };
                 let excess = self.note(change, payload);
-                Some(Turn::Here(FileAnswer { drop_pages, ..answer }, Vec::new(), excess))
+                Some(Turn::Here(FileAnswer { drop_pages, after, ..answer }, Vec::new(), excess))
             }
             FileRequest::Map { ino } => {
                 self.files.get_mut(&ino)?.is_mapped = true;

@@ -31,7 +31,7 @@ use directories::Directory;
 use dunix_ids::Ino;
 use dunix_volume::{Losses, delegation::Answer, races::Ticket};
 use dunix_wire::files::{
-    Change, Errno, FileAnswer, FileCall, FileReply, FileRequest, OWN_HANDLE, OwnFile,
+    Attr, Change, Errno, FileAnswer, FileCall, FileReply, FileRequest, OWN_HANDLE, OwnFile,
 };
 use file::OpenFile;
 use outlook::Outlook;
@@ -97,11 +97,12 @@ impl Delegated {
         self.give_up(ino);
     }
 
-    /// Answers a question if this node can. `opens` says how often a file is open here.
+    /// Answers a question if this node can. `opens` says how often a file is open here; `attr` is what is lent of one that is written.
     pub(crate) fn answer(
         &mut self,
         request: FileRequest,
         payload: &[u8],
+        attr: Option<&Attr>,
         opens: impl FnOnce(Ino) -> u32,
     ) -> Turn {
         if let Some(errno) = self.loss_for(&request) {
@@ -122,7 +123,7 @@ impl Delegated {
             }
             referral => referral.is_some(),
         };
-        if let Some(turn) = self.answer_about_data(&request, payload, opens) {
+        if let Some(turn) = self.answer_about_data(&request, payload, attr, opens) {
             return turn;
         }
         if let Some((reply, payload)) = self.prefetched.take(&request) {
@@ -321,7 +322,7 @@ mod tests {
     fn room_is_asked_for_after_all_changes() {
         let mut node = Delegated::default();
         node.released(OWN_HANDLE);
-        let turn = node.answer(FileRequest::Statfs, &[], |_| 0);
+        let turn = node.answer(FileRequest::Statfs, &[], None, |_| 0);
         assert!(matches!(turn, Turn::Authority(Referred { after_changes: true, .. })));
     }
 

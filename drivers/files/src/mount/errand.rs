@@ -20,8 +20,8 @@ use dunix_fuse::Reply;
 use dunix_ids::Ino;
 use dunix_transport::cause;
 use dunix_wire::files::{
-    Errno, FileAnswer, FileReply, FileRequest, Name, Offer, OpenMode, OwnFile, PAYLOAD_BYTES_MAX,
-    Recall,
+    Attr, Errno, FileAnswer, FileReply, FileRequest, Name, Offer, OpenMode, OwnFile,
+    PAYLOAD_BYTES_MAX, Recall,
 };
 use std::{
     sync::{Arc, PoisonError, atomic::Ordering},
@@ -65,6 +65,8 @@ pub(super) struct Errand {
     pub(super) effect: Option<(Ino, Effect)>,
     /// Offset and length of what it writes.
     pub(super) writes: Option<(u64, u64)>,
+    /// Those of the file that it writes, if they were known and it is the tree's: a host dates changes by itself.
+    pub(super) attr_before: Option<Attr>,
     pub(super) changed: Option<Changed>,
     /// This node's own changes when it was asked.
     pub(super) changes_before: u64,
@@ -144,7 +146,9 @@ impl Errand {
             return self.run_after_claim(offer, request, payload.to_vec());
         }
         let opens = |ino| mount.held().opens.count(ino);
-        let turn = mount.with_delegated(|delegated| delegated.answer(request, payload, opens));
+        let turn = mount.with_delegated(|delegated| {
+            delegated.answer(request, payload, self.attr_before.as_ref(), opens)
+        });
         let files = &mount.files.0;
         match turn {
             Turn::Here(answer, payload, None) => self.finish(answer, &payload),
