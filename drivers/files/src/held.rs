@@ -5,7 +5,7 @@
 //! record [full](Held::is_full) has everything forgotten.
 
 use crate::{
-    mount::{Leased, Listings, Rights},
+    mount::{Folders, Leased, Listings, Rights},
     opens::Opens,
     sightings::Sightings,
     sizes::Sizes,
@@ -48,6 +48,7 @@ pub(crate) struct Held {
     /// Names that it may keep, by directory.
     pub(crate) names: HashMap<Ino, Names>,
     pub(crate) names_count: usize,
+    folders: Folders,
     /// Directories whose names this node is changing: its kernel has them locked.
     pub(crate) changing: HashMap<Ino, u32>,
     pub(crate) changes: OwnChanges,
@@ -61,6 +62,8 @@ pub(crate) struct OwnChanges {
     /// The same of names that were taken from directories, and from any: a request does not say whose they were.
     of_names: Box<[u64; 1 << u8::BITS]>,
     of_any_name: u64,
+    /// The count from which on names that were asked for are believed.
+    names_from: u64,
 }
 
 /// Whose attributes a request may change.
@@ -100,6 +103,12 @@ impl OwnChanges {
         self.count
     }
 
+    /// No name that was asked for so far is believed here.
+    pub(crate) fn doubt_names(&mut self) {
+        self.count += 1;
+        self.names_from = self.count;
+    }
+
     /// The count after the last one that may have been of an inode, whose only name may be known to be in `folder`.
     fn last_of(&self, ino: Ino, folder: Option<Ino>) -> u64 {
         self.of_inodes[slot(ino)]
@@ -114,6 +123,7 @@ impl Default for OwnChanges {
             of_inodes: Box::new([0; _]),
             of_names: Box::new([0; _]),
             of_any_name: 0,
+            names_from: 0,
         }
     }
 }
@@ -168,8 +178,13 @@ impl Held {
     /// What recalls are about to take from the kernel is not known here any more.
     pub(crate) fn begin_recall(&mut self, recalls: &[Recall]) {
         for recall in recalls {
-            if let Recall::End(ino, _) | Recall::Pages(ino) | Recall::Attr(ino) = *recall {
-                self.leased.entry(ino).and_modify(|lent| lent.attr = None);
+            match *recall {
+                Recall::End(ino, _) | Recall::Pages(ino) | Recall::Attr(ino) => {
+                    self.leased.entry(ino).and_modify(|lent| lent.attr = None);
+                }
+                Recall::Names(dir, part) => self.folders.forget(dir, Some(part)),
+                Recall::AllNames(dir) => self.folders.forget(dir, None),
+                Recall::Fleeting(_) | Recall::Listing(_) | Recall::Delegation(_) => {}
             }
         }
     }
@@ -259,6 +274,13 @@ impl Held {
         (self.changes.last_of(ino, lent.folder) <= changes).then_some(attr)
     }
 
+    /// Those of the folder that a name leads to, if that is lent, too, and this node has not changed its directory since.
+    pub(crate) fn folder(&self, dir: Ino, name: &Name) -> Option<Attr> {
+        let (folder, changes) = self.folders.get(dir, name)?;
+        let last = self.changes.of_inodes[slot(dir)].max(self.changes.names_from);
+        self.attr(folder).filter(|_| last <= changes)
+    }
+
     /// The time of change that is lent of an inode. This node may have changed it since.
     pub(crate) fn date(&self, ino: Ino) -> Option<Time> {
         Some(self.leased.get(&ino)?.attr?.0.mtime)
@@ -298,7 +320,7 @@ impl Held {
     pub(crate) fn note(&mut self, reply: &mut FileReply, request: Noted) {
         let Noted { opening, naming, changes, recalled } = request;
         let (at, folder) = (Instant::now(), naming.as_ref().map(|(dir, _)| *dir));
-        self.note_name(reply, naming, at);
+        self.note_name(reply, naming, changes, at);
         if let FileReply::Entry(attr, _) | FileReply::Created { attr, .. } = reply {
             self.note_named(attr.ino);
             self.rights.note(attr, false);
@@ -361,7 +383,13 @@ impl Held {
         self.names_count -= self.names.remove(&ino).map_or(0, |names| names.len());
     }
 
-    fn note_name(&mut self, reply: &mut FileReply, naming: Option<(Ino, Name)>, at: Instant) {
+    fn note_name(
+        &mut self,
+        reply: &mut FileReply,
+        naming: Option<(Ino, Name)>,
+        changes: u64,
+        at: Instant,
+    ) {
         let Some((dir, name)) = naming else { return };
         let lease = match reply {
             FileReply::Entry(_, lease) | FileReply::Created { lease, .. } => &mut lease.entry,
@@ -373,9 +401,13 @@ impl Held {
         if self.names_count >= NAMES_MAX {
             *lease = false;
         }
-        if *lease {
-            self.add_name(dir, name, at);
+        if !*lease {
+            return;
         }
+        if let FileReply::Entry(Attr { ino, kind: Kind::Directory, .. }, _) = *reply {
+            self.folders.note((dir, name.clone()), ino, changes);
+        }
+        self.add_name(dir, name, at);
     }
 
     fn add_name(&mut self, dir: Ino, name: Name, at: Instant) {

@@ -12,6 +12,7 @@
 mod circles;
 mod ends;
 mod errand;
+mod folders;
 mod haste;
 mod leased;
 mod listings;
@@ -24,6 +25,7 @@ mod rights;
 mod straight;
 mod telling;
 
+pub(crate) use folders::Folders;
 pub(crate) use leased::Leased;
 pub(crate) use listings::Listings;
 pub(crate) use rights::Rights;
@@ -185,6 +187,7 @@ impl Mount {
         self.with_delegated(|delegated| delegated.prefetched.clear());
         let (mut inodes, dirs, unused) = {
             let held = &mut *self.held();
+            held.changes.doubt_names();
             let dirs = held.names.keys().copied().collect::<Vec<_>>();
             let mut inodes = std::mem::take(&mut held.listed);
             inodes.iter().for_each(|dir| held.listings.doubt(*dir));

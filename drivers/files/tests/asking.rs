@@ -2,9 +2,10 @@
 
 mod common;
 
-use common::{Fabric, Shared, in_private_namespace};
+use common::{Fabric, Shared, in_private_namespace, shell};
 use std::{
     fs::{self, File},
+    io::ErrorKind,
     os::unix::fs::{FileExt, MetadataExt},
     path::Path,
 };
@@ -93,5 +94,26 @@ fn who_makes_a_file_to_read_it_has_it_at_once() {
         fs::write(fabric.at(2, "f"), "another").expect("write");
         assert_eq!(file.read_at(&mut data, 0).expect("read"), 7);
         assert_eq!(&data[..7], b"another");
+    });
+}
+
+#[test]
+fn a_folder_that_is_there_is_made_without_a_question() {
+    with_three("a_folder_that_is_there_is_made_without_a_question", |fabric| {
+        let make = |path: &str| fs::create_dir(fabric.at(1, path)).map_err(|error| error.kind());
+        let changes = ["rmdir $d", "mv $d $d.old", "mv $d $d.old; mkdir $d", "chmod 700 $d"];
+        for (node, (index, change)) in
+            (0..3).flat_map(|node| changes.into_iter().enumerate().map(move |it| (node, it)))
+        {
+            let dir = format!("{node}-{index}");
+            fs::create_dir(fabric.at(0, &dir)).expect("mkdir");
+            assert_eq!(make(&dir), Err(ErrorKind::AlreadyExists));
+            assert_eq!(unasked(fabric, || Ok(make(&dir))), Err(ErrorKind::AlreadyExists));
+            shell(&fabric.mounts[node], &format!("d={dir}; {change}"));
+            assert_eq!(make(&dir).is_ok(), index < 2, "{change} on {node}");
+            let [here, there] =
+                [1, 2].map(|node| fs::metadata(fabric.at(node, &dir)).expect("stat"));
+            assert_eq!((here.ino(), here.mode()), (there.ino(), there.mode()));
+        }
     });
 }

@@ -17,10 +17,10 @@ use crate::{
 };
 use bytes::Bytes;
 use dunix_fuse::Reply;
-use dunix_ids::Ino;
+use dunix_ids::{Ino, VolumeId};
 use dunix_transport::cause;
 use dunix_wire::files::{
-    Attr, Errno, FileAnswer, FileReply, FileRequest, Name, Offer, OpenMode, OwnFile,
+    Attr, Errno, FileAnswer, FileReply, FileRequest, Lease, Name, Offer, OpenMode, OwnFile,
     PAYLOAD_BYTES_MAX, Recall,
 };
 use std::{
@@ -140,6 +140,10 @@ impl Errand {
 
     /// Asks the authority's node, unless this one can answer.
     pub(super) fn run_there(self, request: FileRequest, payload: &[u8]) {
+        if let Some(attr) = self.known_folder(&request) {
+            let entry = FileReply::Entry(attr, Lease { attr: true, entry: true });
+            return self.finish(FileAnswer::of(Ok(entry)), &[]);
+        }
         let mount = Arc::clone(&self.mount);
         let offer = mount.delegated().take_offer(&request);
         if let Some(offer) = offer {
@@ -171,6 +175,13 @@ impl Errand {
                 files.runtime.spawn_eagerly(asked.instrument(span));
             }
         }
+    }
+
+    /// What a look-up finds, if that is [lent](super::folders). Only in the tree: of a host's directory not all changes are recalled.
+    fn known_folder(&self, request: &FileRequest) -> Option<Attr> {
+        let FileRequest::Lookup { parent, name } = request else { return None };
+        let is_tree = self.mount.files.0.volume == VolumeId::TREE;
+        is_tree.then(|| self.mount.held().folder(*parent, name))?
     }
 
     /// A change waits for the claim of a directory, which it would overtake.
@@ -375,6 +386,10 @@ impl Errand {
         if let (Err(Errno::EIO | Errno::EINTR), Some(changing)) = (&result, &self.changing) {
             changing.forget_listings();
         }
+        if result == Err(Errno::ESTALE) {
+            // The kernel walks the path once more, and only once: the recall of a name on it may be on its way.
+            self.mount.held().changes.doubt_names();
+        }
         // Whoever acts on the answer may cause the next recall: it must find this change ended.
         drop(self.changing);
         if matches!(result, Ok(FileReply::Written(_) | FileReply::Appended { .. })) {
@@ -552,7 +567,7 @@ impl Drop for Changing {
 mod tests {
     use super::*;
     use crate::loopback::Loopback;
-    use dunix_ids::{NodeId, VolumeId};
+    use dunix_ids::NodeId;
     use std::time::Instant;
 
     #[tokio::test]
