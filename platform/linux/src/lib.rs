@@ -37,6 +37,7 @@ pub mod page_scan;
 pub mod pidfd;
 pub mod place;
 pub mod plain_calls;
+pub mod private_memory;
 pub mod processors;
 pub mod ptrace;
 pub mod rtnetlink;

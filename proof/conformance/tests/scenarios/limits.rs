@@ -12,6 +12,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("memory_of_all_nodes_is_used", memory_of_all_nodes_is_used),
     Scenario::new("a_node_shows_its_own_memory", a_node_shows_its_own_memory),
     Scenario::new("who_does_not_fit_stays", who_does_not_fit_stays),
+    Scenario::new("what_a_fork_shares_is_not_copied", what_a_fork_shares_is_not_copied),
     Scenario::new("memory_runs_out_during_a_move", memory_runs_out_during_a_move),
     Scenario::new("want_of_memory_is_logged", want_of_memory_is_logged),
     Scenario::new("users_have_so_many_processes", users_have_so_many_processes),
@@ -100,6 +101,25 @@ fn who_does_not_fit_stays(_: &Lab) -> Verdict {
     holders.into_iter().try_for_each(|(holder, _)| holder.end("True\n"))?;
     let is_refused = moved.status == 1 && moved.stderr.contains("MiB of memory free");
     if is_refused { Ok(()) } else { Err(format!("dunix move: {moved}")) }
+}
+
+/// A child moves away from its parent, whose pages it has: their node has no room for copies.
+fn what_a_fork_shares_is_not_copied(_: &Lab) -> Verdict {
+    const FAMILY: &str = "
+import os, subprocess, sys
+held = b'x' * (72 << 20)
+told, telling = os.pipe()
+if not (child := os.fork()):
+    os.read(told, 1)
+    os._exit(held.count(b'x') != len(held))
+moved = subprocess.run([sys.argv[1], 'move', '--safe', str(child), 'n2'], stdout=sys.stderr)
+os.write(telling, b'.')
+print(moved.returncode, os.waitpid(child, 0)[1])
+";
+    let (lab, dunix) = (Lab::start_limited(2, "128M")?, dunix_conformance::binary()?);
+    let run = ["run", "--local", "--", "python3", "-c", FAMILY, &dunix.to_string_lossy()];
+    let outcome = lab.dunix(&run)?;
+    if outcome.stdout == "0 0\n" { Ok(()) } else { Err(outcome.to_string()) }
 }
 
 /// While pages of a process follow, another one takes the memory that they need. One of both is killed, which is said; nothing hangs.

@@ -24,6 +24,7 @@ use dunix_ids::{NodeId, Pid};
 use dunix_linux::Errno;
 use dunix_linux::guest_memory::GuestMemory;
 use dunix_linux::page_scan::PageScan;
+use dunix_linux::private_memory::PrivateMemory;
 use dunix_migration::Rounds;
 use dunix_wire::Topic;
 use dunix_wire::processes::resident::{
@@ -32,9 +33,7 @@ use dunix_wire::processes::resident::{
 };
 use dunix_wire::processes::{Asker, MoveId, MoveWish, ProcessesAnswer, ProcessesCall, Refusal};
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
@@ -86,7 +85,7 @@ impl Draft {
             rest.into_iter().try_for_each(|range| scan.own_pages(range, &mut needed))?;
             needed.sort_unstable_by_key(|run| run.start);
         }
-        let (memory, mut room) = (GuestMemory::of(host_pid), DRAFT_BYTES_MAX);
+        let (memory, mut room) = (PrivateMemory::of(host_pid)?, DRAFT_BYTES_MAX);
         let mut pages = Vec::new();
         for run in needed {
             let mut bytes = vec![0; bytes_of(&run).min(room)];
@@ -122,19 +121,19 @@ impl Draft {
     }
 
     /// Looks which of the target's pages the frozen process still has as they are there. Those of the shim are not among them: it
-    /// still writes there. `is_forked`: its parent has the same pages, of which process_vm_readv(2) would have the kernel make copies.
-    pub(crate) fn compare(&self, host_pid: u32, is_forked: bool) -> Compared {
-        let file = is_forked.then(|| File::open(format!("/proc/{host_pid}/mem")).ok()).flatten();
-        self.compare_some(host_pid, file, |address| !is_shims(address))
+    /// still writes there.
+    pub(crate) fn compare(&self, host_pid: u32) -> Compared {
+        let memory = PrivateMemory::of(host_pid);
+        let read = |at, into: &mut [u8]| memory.as_ref().is_ok_and(|it| it.read(at, into).is_ok());
+        self.compare_some(|address| !is_shims(address), read)
     }
 
+    /// `read` says whether it could.
     fn compare_some(
         &self,
-        host_pid: u32,
-        file: Option<File>,
         is_asked: impl Fn(u64) -> bool,
+        read: impl Fn(u64, &mut [u8]) -> bool,
     ) -> Compared {
-        let memory = GuestMemory::of(host_pid);
         let mut compared = Compared::default();
         let mut buffer = vec![0; PIECE_BYTES];
         for DraftPages { address, bytes } in self.image.pages.iter().filter(|p| is_asked(p.address))
@@ -142,10 +141,7 @@ impl Draft {
             compared.all.push(*address..*address + bytes.len() as u64);
             for (before, at) in bytes.chunks(PIECE_BYTES).zip((*address..).step_by(PIECE_BYTES)) {
                 let now = &mut buffer[..before.len()];
-                let is_read = match &file {
-                    Some(file) => file.read_exact_at(now, at).is_ok(),
-                    None => memory.read(at, now).is_ok(),
-                };
+                let is_read = read(at, now);
                 let pages = before.chunks(PAGE).zip(now.chunks(PAGE)).zip((at..).step_by(PAGE));
                 let changed = pages.filter(|((before, now), _)| !is_read || before != now);
                 compared.changed.extend(changed.map(|(_, at)| at..at + PAGE as u64));
@@ -161,7 +157,8 @@ impl Draft {
 
     /// Leaves out of what the frozen process needs to run what the target [keeps](Draft::kept_by), unless that has changed.
     pub(crate) fn complete(&self, kept: &Pages, compared: Compared, source: &mut PageSource) {
-        let of_shim = self.compare_some(source.process, None, is_shims);
+        let memory = GuestMemory::of(source.process);
+        let of_shim = self.compare_some(is_shims, |at, into| memory.read(at, into).is_ok());
         let kept = |pages: Pages| kept.intersection(&pages).collect::<Vec<_>>();
         let there = kept(compared.all.into_iter().chain(of_shim.all).collect());
         let needed = std::mem::take(&mut source.needed).into_iter();

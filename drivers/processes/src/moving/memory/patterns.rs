@@ -18,8 +18,8 @@ use crate::moving::process::shell::{READY_LIFETIME, Stem};
 use crate::node::{Node, lock};
 use dunix_ids::{Ino, NodeId, VolumeId};
 use dunix_linux::Errno;
-use dunix_linux::guest_memory::GuestMemory;
 use dunix_linux::page_scan::PageScan;
+use dunix_linux::private_memory::PrivateMemory;
 use dunix_wire::processes::pages::WINDOW_BYTES;
 use dunix_wire::processes::resident::{
     DraftImage, DraftPages, MAPPING_DROPPABLE, MAPPING_HUGE_PAGES, MAPPING_LOCKED, MAPPING_NO_FORK,
@@ -335,7 +335,7 @@ fn pages_in(
     mappings: &[Mapping],
     windows: &[u64],
 ) -> Result<Vec<DraftPages>, Errno> {
-    let (scan, memory) = (PageScan::of(host_pid)?, GuestMemory::of(host_pid));
+    let (scan, memory) = (PageScan::of(host_pid)?, PrivateMemory::of(host_pid)?);
     let mut pages = Vec::new();
     for mapping in mappings.iter().filter(|it| is_plain(it) && it.flags & MAPPING_DROPPABLE == 0) {
         for &window in windows {

@@ -9,17 +9,15 @@ use super::pending::Pending;
 use super::working_set::WorkingSet;
 use crate::moving::sharing::objects::{Found, Objects};
 use bytes::{Bytes, BytesMut};
-use dunix_linux::guest_memory::GuestMemory;
 use dunix_linux::page_scan::PageScan;
+use dunix_linux::private_memory::PrivateMemory;
 use dunix_linux::{Errno, Result};
 use dunix_migration::Compression;
 use dunix_transport::{MeshStream, StreamEnd, StreamError, StreamReceiver, StreamSender};
 use dunix_wire::processes::PageFrame;
 use dunix_wire::processes::pages::{FRAME_BYTES, OBJECTS_START, WINDOW_BYTES, WINDOW_PAGES};
 use std::collections::VecDeque;
-use std::fs::File;
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -206,7 +204,7 @@ impl Server {
         let mut left = Pending::default();
         rest.into_iter().for_each(|range| left.add(range));
         needed.iter().for_each(|range| left.forget(range.clone()));
-        let memory = Memory { is_forked: working_set.is_some(), ..Memory::of(process, objects)? };
+        let memory = Memory::of(process, objects)?;
         let scan = PageScan::of(process)?;
         let together = BytesMut::new();
         let (compression, began) = (Compression::default(), Instant::now());
@@ -469,25 +467,19 @@ fn read_object(
 
 /// Reads a frozen process.
 struct Memory {
-    fast: GuestMemory,
-    /// `/proc/PID/mem`, which also reads what the process itself may not.
-    any: File,
+    own: PrivateMemory,
     objects: Option<Arc<Objects>>,
-    /// Its parent has the same pages. process_vm_readv(2) pins what it reads, for which the kernel would copy each.
-    is_forked: bool,
 }
 
 impl Memory {
     fn of(process: u32, objects: Option<Arc<Objects>>) -> Result<Memory> {
-        let any = File::open(format!("/proc/{process}/mem"));
-        let any = any.map_err(|e| Errno::from_io_error(&e).unwrap_or(Errno::IO))?;
-        Ok(Memory { fast: GuestMemory::of(process), any, objects, is_forked: false })
+        Ok(Memory { own: PrivateMemory::of(process)?, objects })
     }
 
-    /// Whether the process still has its memory (proc_pid_mem(5)).
+    /// Whether the process still has its memory.
     fn check_is_there(&self) -> core::result::Result<(), ServeError> {
-        match self.any.read_at(&mut [0], 0) {
-            Ok(0) => Err(ServeError::Host(Errno::SRCH)),
+        match self.own.read(0, &mut [0]) {
+            Err(Errno::SRCH) => Err(ServeError::Host(Errno::SRCH)),
             _ => Ok(()),
         }
     }
@@ -499,19 +491,12 @@ impl Memory {
         if let Some(objects) = self.objects.as_ref().filter(|_| range.start >= OBJECTS_START) {
             return read_object(objects, range.start, bytes);
         }
-        let read =
-            if self.is_forked { Ok(0) } else { self.fast.read_some(range.start, &mut bytes) };
-        let mut done = match read {
-            Ok(done) => done,
-            Err(Errno::FAULT) => 0,
-            Err(error) => return Err(ServeError::Host(error)),
-        };
+        let mut done = 0;
         while done < length {
-            match self.any.read_at(&mut bytes[done..], range.start + done as u64) {
-                // The end of file: its memory is gone.
-                Ok(0) => return Err(ServeError::Host(Errno::SRCH)),
+            match self.own.read_some(range.start + done as u64, &mut bytes[done..]) {
                 Ok(more) => done += more,
-                Err(_) => done = (done + 1).next_multiple_of(PAGE),
+                Err(Errno::FAULT) => done = (done + 1).next_multiple_of(PAGE),
+                Err(error) => return Err(ServeError::Host(error)),
             }
         }
         Ok(bytes.into())

@@ -311,8 +311,8 @@ impl Frozen {
     }
 
     fn compare(&self, draft: Arc<Draft>) -> JoinHandle<Compared> {
-        let (host_pid, is_forked) = (self.hall.host_pid, self.working_set.is_some());
-        self.node.runtime.spawn_blocking(move || draft.compare(host_pid, is_forked))
+        let host_pid = self.hall.host_pid;
+        self.node.runtime.spawn_blocking(move || draft.compare(host_pid))
     }
 
     /// Describes it for a node, as [`Member::image`](dunix_wire::processes::Member) wants it, and
