@@ -93,7 +93,7 @@ impl Drop for Reserved {
 }
 
 impl Load {
-    /// Asks afresh before a program goes where [`Load::place_now`] has said: that peer and another one, a partner's if that seems to have room.
+    /// Asks afresh before a program goes where [`Load::place_now`] has said: that peer and another one, a partner's or one that has run it if that seems to have room.
     /// Each holds a place for it.
     /// Returns where it is to run, and the place there: here, if neither answers. One that is silent may be dead, and take the program with it.
     pub async fn confirm(
@@ -119,17 +119,21 @@ impl Load {
         }
         let asked = match place(&input) {
             Placement::Ask([first, second]) => {
-                let partners = program
-                    .partners
+                let tied = ties
                     .iter()
-                    .map(|(_, node)| *node)
+                    .filter(|tie| tie.what != Tied::Files)
+                    .map(|tie| tie.node)
                     .filter(|node| peers.contains(node) && self.seems_free(*node));
-                let other = partners.chain([first]).find(|node| *node != likely);
+                let other = tied.chain([first]).find(|node| *node != likely);
                 [likely, other.unwrap_or(second)]
             }
             Placement::On { node, why } => return (Placed { node, why }, None),
         };
-        self.ask(&input, asked).await
+        let (placed, reserved) = self.ask(&input, asked).await;
+        if placed.node != input.own {
+            self.shared.lock().habits.note_sent(program.path, placed.node);
+        }
+        (placed, reserved)
     }
 
     /// Decides at once where a program is to run, from what is known of others. Nothing is reserved at the other
@@ -317,7 +321,8 @@ impl Load {
             false => state.window.get(node).map(|entry| entry.coordinate),
         };
         let tie = |(what, node)| Tie { what, node, coordinate: coordinate(node) };
-        streams.chain([files]).map(tie).collect()
+        let caches = state.habits.sent_to(program.path).iter().map(|node| (Tied::Cached, *node));
+        streams.chain([files]).chain(caches).map(tie).collect()
     }
 
     fn input<'a>(

@@ -90,6 +90,27 @@ async fn nor_to_an_earlier_kernel() {
     what_has_begun_avoids_the_second(|sample| sample.series = (6, 12)).await;
 }
 
+#[tokio::test]
+async fn a_program_goes_where_it_has_been() {
+    let segment = Segment::new(3);
+    let processes = [("crowded", 150), ("less", 0), ("more", 3)];
+    let processes = processes.map(|(name, running)| Processes::new(name, running));
+    let large = |it: &Processes| SampleConfig { cpus_centi: Some(10_000), ..it.config() };
+    let (loads, runtimes) = start(&segment, processes.each_ref().map(large)).await;
+    let place =
+        async |path| loads[0].1.confirm(NodeId(2), &Program { path, ..Program::default() }).await.0;
+    loads[1].1.set_draining(true);
+    until("n2 takes nothing", || !loads[0].1.takes_programs(NodeId(2))).await;
+    let python = Program { path: b"python3", ..Program::default() };
+    let first = loads[0].1.confirm(NodeId(3), &python).await.0;
+    loads[1].1.set_draining(false);
+    until("n2 takes programs", || loads[0].1.takes_programs(NodeId(2))).await;
+    let (again, other) = (place(b"python3").await, place(b"perl").await);
+    runtimes.into_iter().for_each(Runtime::shutdown_background);
+    assert_eq!([first, again, other].map(|it| it.node), [3, 3, 2].map(NodeId));
+    assert_eq!(again.why, Reason::Cached { than: NodeId(2) });
+}
+
 /// The two other nodes are made better so.
 async fn what_has_begun_avoids_the_second(improve: fn(&mut SampleConfig)) {
     let segment = Segment::new(3);

@@ -1,11 +1,12 @@
-//! Which programs fork workers, which fork only to execute, and which are over before they could be sent anywhere.
+//! Which programs fork workers, which fork only to execute, and which are over before they could be sent anywhere; and where each was sent.
 //!
 //! A shell's child executes or ends within a millisecond or two: to move it first would cost more
 //! than it ever does. A server's or a pool's child works for long, and is best moved before it has
 //! written to any page. What the last children of a program did tells one from the other.
 
-use alloc::{boxed::Box, collections::BTreeMap};
+use alloc::{boxed::Box, collections::BTreeMap, vec::Vec};
 use core::time::Duration;
+use dunix_ids::NodeId;
 
 /// Most programs that are remembered; one more starts all of them anew.
 const PROGRAMS_MAX: usize = 1024;
@@ -20,6 +21,8 @@ const MOST: i8 = 8;
 const LOOKED_AT: u8 = 8;
 /// After a refusal so many children are not tried, at most; one after the first, then twice as many.
 const SKIPPED_MAX: u8 = 64;
+/// So many nodes are remembered that a program was sent to.
+const SENT_TO_MAX: usize = 8;
 /// A run with less CPU time is brief: a start at another node costs both nodes about as much.
 const BRIEF: Duration = Duration::from_millis(10);
 
@@ -56,6 +59,8 @@ struct Habit {
     was_brief: bool,
     /// So was the one before, and none has taken the last one's place.
     is_vacant: bool,
+    /// The latest first.
+    sent_to: Vec<NodeId>,
 }
 
 #[derive(Debug, Default)]
@@ -125,6 +130,20 @@ impl Habits {
         self.programs.get_mut(program).is_some_and(|habit| core::mem::take(&mut habit.is_vacant))
     }
 
+    /// Notes that a program, or a child of it, goes to another node.
+    pub fn note_sent(&mut self, program: &[u8], to: NodeId) {
+        let nodes = &mut self.of(program).sent_to;
+        nodes.retain(|node| *node != to);
+        nodes.truncate(SENT_TO_MAX - 1);
+        nodes.insert(0, to);
+    }
+
+    /// The last nodes that it went to, the latest first. They have read its files, and are not asked whether they still have them.
+    #[must_use]
+    pub fn sent_to(&self, program: &[u8]) -> &[NodeId] {
+        self.programs.get(program).map_or(&[], |habit| &habit.sent_to)
+    }
+
     fn of(&mut self, program: &[u8]) -> &mut Habit {
         if !self.programs.contains_key(program) && self.programs.len() >= PROGRAMS_MAX {
             self.programs.clear();
@@ -139,6 +158,14 @@ mod tests {
 
     const SHELL: &[u8] = b"/bin/sh";
     const POOL: &[u8] = b"/usr/bin/pool";
+
+    #[test]
+    fn the_last_nodes_of_each_program_are_known() {
+        let mut habits = Habits::default();
+        (1..=20).chain([15]).for_each(|node| habits.note_sent(POOL, NodeId(node)));
+        assert_eq!(habits.sent_to(POOL), [15, 20, 19, 18, 17, 16, 14, 13].map(NodeId));
+        assert_eq!(habits.sent_to(SHELL), []);
+    }
 
     #[test]
     fn workers_start_away_after_two_and_children_of_a_shell_never() {

@@ -42,6 +42,7 @@ pub use habits::{ChildDid, Habits};
 pub use memory::{heavy_leavers, is_short_of_memory};
 pub use reason::Reason;
 
+use alloc::vec::Vec;
 use dunix_ids::NodeId;
 
 /// Every weight of the policy.
@@ -62,7 +63,9 @@ pub struct Weights {
     pub unmovable_streams: u32,
     /// The same of a round trip to the node that has the files, for which a program waits.
     pub files_ms_centi: u32,
-    /// The same of each GiB of memory that has to go along.
+    /// How much dearer than another a peer may be where the program's own files are likely to be cached.
+    pub cached_centi: u32,
+    /// The price of each GiB of memory that has to go along.
     pub gib_centi: u32,
     /// The same of each per cent of the time in which somebody at a node waits for memory.
     pub pressure_centi: u32,
@@ -82,6 +85,7 @@ impl Weights {
         stream_ms_centi: 5,
         unmovable_streams: 2,
         files_ms_centi: 20,
+        cached_centi: 10,
         gib_centi: 50,
         pressure_centi: 4,
         memory_low_part: 16,
@@ -146,6 +150,8 @@ pub enum Tied {
     Unmovable,
     /// The other end of any other pipe or socket.
     Stream,
+    /// The cache of a node that has [run it lately](Habits::sent_to), with its text and its libraries. It is of no use from elsewhere.
+    Cached,
 }
 
 /// What the user or the lab wants.
@@ -239,6 +245,9 @@ pub fn settle(
     answers: &[(NodeId, Option<NodeLoad>)],
 ) -> (NodeId, Reason) {
     let (node, why) = best(input, answers);
+    if let Some(cached) = cached_instead(input, answers, node) {
+        return (cached, Reason::Cached { than: node });
+    }
     let (by_load, _) = best(&PlacementInput { ties: &[], ..*input }, answers);
     if by_load == node {
         return (node, why);
@@ -248,6 +257,24 @@ pub fn settle(
         (than, _) if than != node => (node, Reason::Unmovable { than }),
         _ => (node, Reason::Nearer { than: by_load }),
     }
+}
+
+/// A peer that may have the program's files, is worth leaving for as well, and is little worse than the one chosen. Caches make nobody leave.
+fn cached_instead(
+    input: &PlacementInput<'_>,
+    answers: &[(NodeId, Option<NodeLoad>)],
+    chosen: NodeId,
+) -> Option<NodeId> {
+    let is_cached =
+        |node| input.ties.iter().any(|tie| (tie.what, tie.node) == (Tied::Cached, node));
+    if chosen == input.own || is_cached(chosen) {
+        return None;
+    }
+    let cost_at = |node| Some(cost(input, node, &answers.iter().find(|it| it.0 == node)?.1?));
+    let cached: Vec<_> = answers.iter().copied().filter(|(node, _)| is_cached(*node)).collect();
+    let (node, (is_short, price)) = (best(input, &cached).0, cost_at(chosen)?);
+    let is_near = cost_at(node)? < (is_short, price + u64::from(input.weights.cached_centi));
+    (node != input.own && is_near).then_some(node)
 }
 
 fn best(input: &PlacementInput<'_>, answers: &[(NodeId, Option<NodeLoad>)]) -> (NodeId, Reason) {
@@ -302,6 +329,7 @@ fn price(tie: &Tie, here: &Coordinate, weights: Weights) -> u64 {
         Tied::Files => (0, weights.files_ms_centi),
         Tied::Unmovable => streams(weights.unmovable_streams),
         Tied::Stream => streams(1),
+        Tied::Cached => (0, 0),
     };
     let way = tie.coordinate.map(|there| distance(here, &there)).unwrap_or_default();
     u64::from(flat) + u64::try_from((way * of_ms).as_millis()).unwrap_or(u32::MAX.into())

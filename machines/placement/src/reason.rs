@@ -19,6 +19,7 @@ pub enum Reason {
     NobodyAnswered { load: NodeLoad },
     Nearer { than: NodeId },
     Unmovable { than: NodeId },
+    Cached { than: NodeId },
 }
 
 impl fmt::Display for Reason {
@@ -34,6 +35,12 @@ impl fmt::Display for Reason {
             }
             Reason::Unmovable { than } => {
                 write!(f, "its terminal or dunix run, which cannot move, is nearer than to {than}")
+            }
+            Reason::Cached { than } => {
+                write!(
+                    f,
+                    "its program was sent there lately, and may be cached; else it would be {than}"
+                )
             }
             Reason::Spread => f.write_str("it was this node's turn (spread)"),
             Reason::Alone => f.write_str("no other node is up"),

@@ -198,6 +198,24 @@ fn a_partner_that_cannot_move_draws_more_than_one_that_can() {
 }
 
 #[test]
+fn a_node_that_has_run_the_program_gets_it_unless_it_is_much_busier() {
+    let ties = [Tie { what: Tied::Cached, node: NodeId(3), coordinate: None }];
+    let input = PlacementInput { ties: &ties, ..input(&PEERS, Wish::Best, load(64, 32)) };
+    let with = |runnable| {
+        settle(&input, &[(NodeId(1), Some(load(8, 32))), (NodeId(3), Some(load(runnable, 32)))])
+    };
+    assert_eq!(with(10), (NodeId(3), Reason::Cached { than: NodeId(1) }));
+    assert_eq!(with(12).0, NodeId(1));
+    let step =
+        PlacementInput { weights: Weights::DEFAULT.reluctant(), own_load: load(2, 1), ..input };
+    assert_eq!(
+        settle(&step, &[(NodeId(3), Some(load(1, 1)))]).0,
+        input.own,
+        "a cache draws nobody away"
+    );
+}
+
+#[test]
 fn a_node_far_from_the_files_is_taken_only_if_the_near_ones_are_much_busier() {
     let at = |ms: i32| Coordinate { point_ns: [ms * 1_000_000, 0], ..Coordinate::default() };
     let ties = [Tie { what: Tied::Files, node: NodeId(1), coordinate: Some(at(0)) }];
