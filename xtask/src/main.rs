@@ -44,7 +44,7 @@ usage: cargo xtask CHORE
                     the machines of N nodes together, simulated: the same seed gives the same trace
                     (`sim --help`: nodes that die, networks that fall apart, idle nodes)
   demo              build zstd over a fabric of three nodes and compare with a native build
-  compat [NAME...] [--local] [--spread] [--storm[=TIME] [--seeds=N] [--check]] [--volume=directory|memory]
+  compat [NAME...] [--local] [--spread] [--storm[=TIME] [--seeds=N] [--check]] [--volume=directory|memory|cow|shared|9p]
                     public test suites (python, psutil, go, libuv, stress, shells, daily, loads, files) or some of their modules, natively and
                     in labs of one node and of three, compared case by case
   unpack DIR        put the C code base of the demo into a new folder

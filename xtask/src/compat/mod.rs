@@ -237,7 +237,8 @@ fn compare(
     let fabric = Fabric::start_saying(binaries, "compat", place.nodes(), &options, errors)?;
     said.as_deref().map(storm::await_beginning).transpose()?;
     let mut command = fabric.dunix(&["run", "--cwd", "/", "--", "bash", "-c", WRAPPER]);
-    command.env("COMPAT_FILES", volume.mount(&fabric, place.nodes(), &shared)?);
+    let mounted = volume.mount(&fabric, place.nodes(), &shared)?;
+    command.env("COMPAT_FILES", mounted.path);
     let found = run_one(&mut command, module, &[], folder)?;
     let shares = matches!(place, Place::Spread).then(|| Shares::of(&fabric)).transpose()?;
     let logs = interrupt::output(fabric.dunix(&["logs"]).stderr(Stdio::null())).unwrap_or_default();
