@@ -45,8 +45,9 @@ const FAULTS: [Fault; 16] = [
 ];
 
 /// With `--safe` it needs the source no more once it runs at the target.
-const SAFE_FAULTS: [Fault; 2] =
-    [("committed.before", SOURCE, true), ("committed.after", SOURCE, true)];
+fn safe_faults() -> [Fault; 16] {
+    FAULTS.map(|(step, victim, lives)| (step, victim, lives || step.starts_with("committed")))
+}
 
 /// A process that counts, started on the first node and moved to [`SOURCE`].
 struct Counting {
@@ -182,7 +183,15 @@ fn a_node_dies_at_each_step_of_a_move() {
 
 #[test]
 fn a_safe_move_outlives_its_source() {
-    check("safe", &SAFE_FAULTS[..if is_full() { 2 } else { 1 }], Death::Killed, &["--safe"]);
+    let mut faults = safe_faults().to_vec();
+    faults.retain(|(step, ..)| is_full() || *step == "committed.before");
+    check("safe", &faults, Death::Killed, &["--safe"]);
+}
+
+#[test]
+#[ignore = "takes minutes: part of `cargo xtask test --full`"]
+fn a_node_is_cut_off_at_each_step_of_a_safe_move() {
+    check("safe-unheard", &safe_faults(), Death::CutOff, &["--safe"]);
 }
 
 #[test]
