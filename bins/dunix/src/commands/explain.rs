@@ -35,7 +35,7 @@ pub(crate) fn in_words(explanation: &Explanation) -> String {
         (
             "movable",
             explanation.unmovable.as_ref().map_or_else(
-                || "yes, as far as shows while it runs".into(),
+                || "nothing is known against it; only a move tells for certain".into(),
                 |why| format!("no: {why}"),
             ),
         ),

@@ -43,11 +43,11 @@ pub(crate) use home::credentials::Senders;
 pub(crate) use home::deferred_close::Aside;
 pub(crate) use home::objects::{Homes, Object, Purpose};
 pub(crate) use home::watch::{is_write_shut, ready_now, tell_readiness};
-pub(crate) use image::capture::{Capture, Unmovable};
+pub(crate) use image::capture::{Capture, LOCKED, OWNED, Unmovable, has_owner};
 pub(crate) use image::epoll_sets::sharers_of_sets;
 pub(crate) use image::fixups::Late;
 pub(crate) use image::for_checkpoint::{Fate, Imaged};
-pub(crate) use image::for_move::{MESSAGE_QUEUE, bound_object, shared_file};
+pub(crate) use image::for_move::{MESSAGE_QUEUE, bound_object, has_locked, shared_file};
 pub(crate) use image::offer::{
     DROPPED, Offer, directory, name_of, numbered_root, shared_inode, way_to_root,
 };

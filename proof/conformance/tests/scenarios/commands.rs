@@ -78,10 +78,19 @@ fn obstacles_are_explained(lab: &Lab) -> Verdict {
     const UNSHARE: &str = "c.unshare(0x20000)";
     const QUEUE: &str = "c.mq_open(b'/explained', 0o102, 0o600, None); c.mq_unlink(b'/explained')";
     const SEMAPHORE: &str = "import atexit; atexit.register(c.semctl, c.semget(0, 1, 0o600), 0, 0)";
-    let bound = [UNSHARE, QUEUE, SEMAPHORE].map(|call| (call, false));
-    for (call, moves) in [("0", true), (IO_SETUP, true)].into_iter().chain(bound) {
+    const FILTER: &str = "f = ctypes.c_uint64(0x7fff0000 << 32 | 6); c.prctl(38, 1, 0, 0, 0); \
+        c.prctl(22, 2, (ctypes.c_uint64 * 2)(1, ctypes.addressof(f)), 0, 0)";
+    const LOCK: &str = "f = os.open(n := f'/dev/shm/explained{os.getpid()}', 0o102); os.unlink(n); fcntl.lockf(f, fcntl.LOCK_EX)";
+    const MAPPED_LOCK: &str = "f = os.memfd_create('m'); os.ftruncate(f, 4 << 20); m = mmap.mmap(f, 0); fcntl.lockf(f, fcntl.LOCK_EX)";
+    const BELOW: &str = "import tempfile; d = tempfile.TemporaryDirectory(dir='/dev/shm'); \
+        f = os.open(d.name + '/m', 0o102); os.ftruncate(f, 4 << 20); m = mmap.mmap(f, 0)";
+    const NOTIFY: &str = "fcntl.fcntl(os.open('/usr', 0), fcntl.F_NOTIFY, fcntl.DN_RENAME)";
+    const MANY: &str = "m = [mmap.mmap(-1, 4096, 2, 1 + n % 2 * 2) for n in range(9000)]";
+    let free = ["0", IO_SETUP, MAPPED_LOCK].map(|call| (call, true));
+    let bound = [UNSHARE, QUEUE, SEMAPHORE, FILTER, LOCK, BELOW, NOTIFY, MANY];
+    for (call, moves) in free.into_iter().chain(bound.map(|call| (call, false))) {
         let program = format!(
-            "import ctypes, os, sys; c = ctypes.CDLL(None); {call}; print(os.getpid(), flush=True); sys.stdin.read()"
+            "import ctypes, fcntl, mmap, os, sys; c = ctypes.CDLL(None); {call}; print(os.getpid(), flush=True); sys.stdin.read()"
         );
         let (dialogue, pid) =
             Dialogue::start(lab.command(&["run", "--node", "n1", "python3", "-c", &program]))?;
@@ -90,7 +99,9 @@ fn obstacles_are_explained(lab: &Lab) -> Verdict {
         let moved = lab.dunix(&["move", pid.trim(), "n2"])?;
         match (told["unmovable"].as_str(), moves) {
             (None, true) => expect(&moved, 0, "")?,
-            (Some(why), false) => expect(&moved, 1, why)?,
+            (Some(why), false) => {
+                expect(&moved, 1, why.trim_end_matches(", unless that is strict mode"))?
+            }
             (why, _) => return Err(format!("{call}: {why:?}")),
         }
         dialogue.end("")?;

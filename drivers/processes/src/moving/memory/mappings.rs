@@ -139,9 +139,7 @@ pub(crate) fn describe(
             &detailed
         }
     };
-    if areas.len() > MAPPINGS_MAX {
-        return Err(Refusal::TooLarge { what: "its mappings are too many".into() });
-    }
+    check_count(areas)?;
     let mut describer = Describer { node, host_pid, objects, scan, named: BTreeMap::new() };
     let mut mapped = Mapped { mappings: Vec::new(), kernel: Vec::new(), looks: Vec::new() };
     for area in areas.iter().filter(|area| !is_everybodys(area)) {
@@ -165,6 +163,14 @@ pub(crate) fn describe(
         mapped.mappings.push(mapping);
     }
     Ok(mapped)
+}
+
+/// Refuses more mappings than a move describes.
+pub(crate) fn check_count(areas: &[Area]) -> Result<(), Refusal> {
+    if areas.len() > MAPPINGS_MAX {
+        return Err(Refusal::TooLarge { what: "its mappings are too many".into() });
+    }
+    Ok(())
 }
 
 /// Describes what a running process has mapped. Blocks on the tree.

@@ -31,6 +31,7 @@ use std::sync::{Arc, OnceLock};
 
 /// Whose threads have run times that a node has admitted (sched(7)).
 const SCHED_DEADLINE: u8 = 6;
+const OWN_FILTER: &str = "a system-call filter of its own";
 
 /// A description and what it promises.
 pub(crate) struct Described {
@@ -390,7 +391,7 @@ fn threads_of(
         // That of strict mode is the shim's, which installs it again.
         let strict = u32::from(parked.flags & PARK_STRICT != 0);
         if Facts::parse(status).filters > filters + strict {
-            return Err(Refusal::KernelState { what: "a system-call filter of its own".into() });
+            return Err(Refusal::KernelState { what: OWN_FILTER.into() });
         }
         if parked.flags & PARK_TILES != 0 {
             return Err(Refusal::KernelState { what: "the tile registers of AMX".into() });
@@ -430,6 +431,16 @@ fn threads_of(
 
 pub(crate) fn bound_by_ipc() -> Refusal {
     Refusal::KernelState { what: "it knows numbers of this node's System V IPC".into() }
+}
+
+/// Refuses a running process that has more filters than the shim's two. Only a parked thread tells whether a third is that of strict mode.
+pub(crate) fn check_filters(host_pid: u32) -> Result<(), Refusal> {
+    let what = match Facts::of(host_pid)?.filters.saturating_sub(own_filters()?) {
+        0..=2 => return Ok(()),
+        3 => format!("{OWN_FILTER}, unless that is strict mode"),
+        _ => OWN_FILTER.into(),
+    };
+    Err(Refusal::KernelState { what })
 }
 
 /// How many filters for system calls this daemon was started under.

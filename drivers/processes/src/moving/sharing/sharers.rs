@@ -43,7 +43,7 @@ pub(crate) fn is_memory(area: &Area) -> bool {
 }
 
 /// Whether a file that the kernel shows by this name is only memory. A guest can have any file shown so, by mounts of his own: its `device` is asked for then.
-pub(super) fn is_memory_file(name: &[u8], device: impl FnOnce() -> Option<u64>) -> bool {
+pub(crate) fn is_memory_file(name: &[u8], device: impl FnOnce() -> Option<u64>) -> bool {
     match MEMORY.iter().find(|start| name.starts_with(start)) {
         Some(&MEMORY_FOLDER) => NAMED_MEMORY.get().is_none_or(|own| device() == Some(*own)),
         Some(_) => device().is_some_and(is_nameless_memory),

@@ -394,7 +394,7 @@ impl Node {
 }
 
 /// Whether a mapped file has its name in a folder of `/dev/shm`, where none is looked for.
-fn is_below_a_folder(area: &Area) -> bool {
+pub(crate) fn is_below_a_folder(area: &Area) -> bool {
     let below = area.name.strip_prefix(MEMORY_FOLDER);
     below.is_some_and(|below| below.contains(&b'/') && !below.ends_with(b" (deleted)"))
 }

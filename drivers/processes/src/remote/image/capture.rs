@@ -235,11 +235,8 @@ impl Capture {
             return Err(Unmovable::TooMany);
         }
         let stat = fstat(&fd)?;
-        let is_directory = FileType::from_raw_mode(stat.st_mode) == FileType::Directory;
-        if is_directory && matches!(notices::owner(fd.as_fd()), Ok(Some(_))) {
-            // The owner is all that the kernel shows of a watch.
-            let what = "a directory that is watched (F_NOTIFY) or has an owner (F_SETOWN)";
-            return Err(Unmovable::Descriptor { fd: number, what });
+        if FileType::from_raw_mode(stat.st_mode) == FileType::Directory && has_owner(&fd) {
+            return Err(Unmovable::Descriptor { fd: number, what: OWNED });
         }
         if self.reason == (Reason::Exec { must: false })
             && self.signalling(&fd, &stat).is_some_and(|signalling| signalling.is_owner)
@@ -686,6 +683,14 @@ pub(crate) fn is_anonymous(fd: &OwnedFd) -> bool {
 /// The offset of a directory, which goes with its process.
 fn listed(fd: &OwnedFd, what: RemoteKind) -> Result<Option<u64>, Errno> {
     (what == RemoteKind::Directory).then(|| rustix::fs::seek(fd, SeekFrom::Current(0))).transpose()
+}
+
+/// Why a directory stays that [has an owner](has_owner).
+pub(crate) const OWNED: &str = "a directory that is watched (F_NOTIFY) or has an owner (F_SETOWN)";
+
+/// The owner is all that the kernel shows of a watch.
+pub(crate) fn has_owner(directory: &OwnedFd) -> bool {
+    matches!(notices::owner(directory.as_fd()), Ok(Some(_)))
 }
 
 /// Why a file with a lock stays: the kernel of the node has it.

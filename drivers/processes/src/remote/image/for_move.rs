@@ -42,6 +42,11 @@ pub(crate) fn bound_object(link: &[u8]) -> Option<&'static str> {
     BOUND.iter().find(|(bound, _)| link.starts_with(bound)).map(|(_, what)| *what)
 }
 
+/// Whether a host process holds a lock (fcntl(2), `F_SETLK`) by a descriptor.
+pub(crate) fn has_locked(host_pid: u32, number: i32) -> Result<bool, Errno> {
+    Ok(fdinfo::has_lock(&fdinfo::of(host_pid, number)?, "POSIX"))
+}
+
 impl Capture {
     /// Describes a descriptor that has no twin and whose object is on this node.
     pub(super) fn describe_for_move(
@@ -296,7 +301,7 @@ impl Capture {
 
     /// Whether the process itself holds a lock of the file (fcntl(2)), which goes with it, over an exec too.
     pub(crate) fn has_locked(&self, number: i32) -> Result<bool, Errno> {
-        Ok(fdinfo::has_lock(&self.locks_by(number)?, "POSIX"))
+        Ok(!self.is_message() && has_locked(self.host_pid, number)?)
     }
 
     /// What is told of a descriptor and of the locks by it. Nothing, if it goes in a message: its process keeps them.
