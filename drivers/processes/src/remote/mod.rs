@@ -47,7 +47,9 @@ pub(crate) use image::capture::{Capture, LOCKED, OWNED, Unmovable, has_owner};
 pub(crate) use image::epoll_sets::sharers_of_sets;
 pub(crate) use image::fixups::Late;
 pub(crate) use image::for_checkpoint::{Fate, Imaged};
-pub(crate) use image::for_move::{MESSAGE_QUEUE, bound_object, has_locked, shared_file};
+pub(crate) use image::for_move::{
+    MESSAGE_QUEUE, bound_object, bound_watch, has_locked, shared_file,
+};
 pub(crate) use image::offer::{
     DROPPED, Offer, directory, name_of, numbered_root, shared_inode, way_to_root,
 };

@@ -86,8 +86,10 @@ fn obstacles_are_explained(lab: &Lab) -> Verdict {
         f = os.open(d.name + '/m', 0o102); os.ftruncate(f, 4 << 20); m = mmap.mmap(f, 0)";
     const NOTIFY: &str = "fcntl.fcntl(os.open('/usr', 0), fcntl.F_NOTIFY, fcntl.DN_RENAME)";
     const MANY: &str = "m = [mmap.mmap(-1, 4096, 2, 1 + n % 2 * 2) for n in range(9000)]";
-    let free = ["0", IO_SETUP, MAPPED_LOCK].map(|call| (call, true));
-    let bound = [UNSHARE, QUEUE, SEMAPHORE, FILTER, LOCK, BELOW, NOTIFY, MANY];
+    const WATCH: &str = "c.inotify_add_watch(c.inotify_init(), b'/dev/shm', 0x100)";
+    const OTHER_WATCH: &str = "c.inotify_add_watch(c.inotify_init(), b'/dev', 0x100)";
+    let free = ["0", IO_SETUP, MAPPED_LOCK, OTHER_WATCH].map(|call| (call, true));
+    let bound = [UNSHARE, QUEUE, SEMAPHORE, WATCH, FILTER, LOCK, BELOW, NOTIFY, MANY];
     for (call, moves) in free.into_iter().chain(bound.map(|call| (call, false))) {
         let program = format!(
             "import ctypes, fcntl, mmap, os, sys; c = ctypes.CDLL(None); {call}; print(os.getpid(), flush=True); sys.stdin.read()"

@@ -13,7 +13,9 @@ use crate::moving::sharing::segments;
 use crate::moving::sharing::sharers::{is_memory, is_memory_file, key_of};
 use crate::moving::sharing::spread_file::is_below_a_folder;
 use crate::node::Node;
-use crate::remote::{LOCKED, MESSAGE_QUEUE, OWNED, bound_object, has_locked, has_owner};
+use crate::remote::{
+    LOCKED, MESSAGE_QUEUE, OWNED, bound_object, bound_watch, has_locked, has_owner,
+};
 use dunix_guest_abi::PTS_MAJOR;
 use dunix_ids::Pid;
 use dunix_keeper::protocol::common_device;
@@ -55,7 +57,7 @@ impl Node {
     /// What a descriptor is, if it keeps its process here.
     fn bond_of(&self, host_pid: u32, fd: i32, link: &[u8]) -> Option<&'static str> {
         if !link.starts_with(b"/") {
-            return bound_object(link);
+            return bound_object(link).or_else(|| bound_watch(host_pid, fd, link));
         }
         let file = cached(&format!("/proc/{host_pid}/fd/{fd}"))?;
         if FileType::from_raw_mode(file.stx_mode.into()) == FileType::Directory {

@@ -6,6 +6,7 @@ use dunix_linux::shortage::or_nothing;
 use dunix_wire::checkpoint::DescriptionLock;
 use dunix_wire::processes::image::EpollMember;
 use dunix_wire::processes::resident::HeldLock;
+use rustix::fs::{Stat, major, minor};
 
 /// One descriptor of a process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -67,6 +68,13 @@ pub(super) fn time_ns(info: &str, name: &str) -> Option<u64> {
     let (seconds, rest) = line(info, name)?.strip_circumfix('(', ')')?.split_once(',')?;
     let seconds: u64 = seconds.trim().parse().ok()?;
     seconds.checked_mul(1_000_000_000)?.checked_add(rest.trim().parse().ok()?)
+}
+
+/// Whether an inotify instance watches a file.
+pub(super) fn is_watching(info: &str, file: &Stat) -> bool {
+    // As the kernel numbers devices within itself.
+    let device = major(file.st_dev) << 20 | minor(file.st_dev);
+    info.contains(&format!(" ino:{:x} sdev:{device:x} ", file.st_ino))
 }
 
 /// The members of an epoll set, each with the inode of what it watches.

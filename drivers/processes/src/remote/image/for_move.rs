@@ -42,6 +42,19 @@ pub(crate) fn bound_object(link: &[u8]) -> Option<&'static str> {
     BOUND.iter().find(|(bound, _)| link.starts_with(bound)).map(|(_, what)| *what)
 }
 
+/// What a descriptor with this link is, if it watches `/dev/shm` itself: names that its process made at another node would be that one's.
+pub(crate) fn bound_watch(host_pid: u32, number: i32, link: &[u8]) -> Option<&'static str> {
+    if link != b"anon_inode:inotify" {
+        return None;
+    }
+    let (info, folder) = (
+        fdinfo::of(host_pid, number).ok()?,
+        rustix::fs::stat(format!("/proc/{host_pid}/root/dev/shm")).ok()?,
+    );
+    fdinfo::is_watching(&info, &folder)
+        .then_some("an inotify instance that watches this node's /dev/shm")
+}
+
 /// Whether a host process holds a lock (fcntl(2), `F_SETLK`) by a descriptor.
 pub(crate) fn has_locked(host_pid: u32, number: i32) -> Result<bool, Errno> {
     Ok(fdinfo::has_lock(&fdinfo::of(host_pid, number)?, "POSIX"))
@@ -318,7 +331,8 @@ impl Capture {
     ) -> Result<DescriptorKind, Unmovable> {
         let unmovable = |what| Unmovable::Descriptor { fd: number, what };
         let name = path_of(fd.as_fd())?;
-        if let Some(what) = bound_object(&name) {
+        let watch = || bound_watch(self.host_pid, number, &name).filter(|_| self.is_move());
+        if let Some(what) = bound_object(&name).or_else(watch) {
             return Err(unmovable(what));
         }
         // Asked first: who shares it may change it and end at any time.
