@@ -494,7 +494,8 @@ pub struct CheckpointArgs {
 ///
 /// It is as one that `dunix run` starts: it leads a session and a group of its own, its standard streams are relayed, and
 /// dunix exits with its status. Descriptors 0, 1 and 2 that were pipes, and what was a terminal, are the caller's now; the
-/// terminal's modes are not set again. Its files must be the same ones, and those that it has mapped unchanged. Its PID must be free.
+/// terminal's modes are not set again. An input that had ended, and was not all read, comes from the image instead.
+/// Its files must be the same ones, and those that it has mapped unchanged. Its PID must be free.
 ///
 /// An image gives nobody rights: who restores it must be root, or have the users, groups and capabilities of the process already.
 #[derive(Debug, Args)]

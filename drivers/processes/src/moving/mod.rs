@@ -44,7 +44,7 @@ pub(crate) use descriptors::connections::{
 pub(crate) use descriptors::opened::{
     has_numbers_to_spare, inherit_number, make_known, sweep_numbers,
 };
-pub(crate) use descriptors::pipes::{MadePipe, empty_pipe_image, pipe_image};
+pub(crate) use descriptors::pipes::{MadePipe, empty_pipe_image, ended_pipe_image, pipe_image};
 pub(crate) use descriptors::socket_pairs::are_pairs;
 pub(crate) use descriptors::thread_files::{OWN_THREADS, thread_file};
 pub(crate) use memory::draft::{Draft, Laid};

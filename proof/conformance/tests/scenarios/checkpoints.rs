@@ -17,6 +17,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("a_stopped_process_comes_back_with_its_threads", stopped_with_threads),
     Scenario::new("an_image_goes_through_pipes", an_image_goes_through_pipes),
     Scenario::new("its_own_pipe_comes_back", its_own_pipe_comes_back),
+    Scenario::new("unread_input_comes_back_or_is_refused", unread_input_comes_back_or_is_refused),
     Scenario::new("unread_events_of_aio_come_back", unread_events_of_aio_come_back),
     Scenario::new("a_tree_comes_back_with_its_pipes", a_tree_comes_back_with_its_pipes),
     Scenario::new("a_pipeline_over_nodes_comes_back", a_pipeline_over_nodes_comes_back),
@@ -232,6 +233,41 @@ fn stopped_with_threads(lab: &Lab) -> Verdict {
         expect("third", back.ask("c")?, format!("{pid}: first has 3: c"))?;
         expect("fourth", back.ask("d")?, format!("{pid}: second has 4: d"))?;
         expect("its status", back.end()?, 4)?;
+    }
+    Ok(())
+}
+
+/// Wherever the pipe is: at the node that was asked, behind a relay, or left behind by a move.
+fn unread_input_comes_back_or_is_refused(lab: &Lab) -> Verdict {
+    const PROGRAM: &str = "
+import os, select, signal
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])
+for event in select.POLLIN, select.POLLHUP:
+    comes = select.poll()
+    comes.register(0, event), comes.poll(), print(os.getpid(), flush=True)
+signal.sigwait([signal.SIGUSR1])
+print(input(), os.read(0, 1))";
+    let image = Image::new(lab, "input");
+    for (node, next) in [("n1", None), ("n2", None), ("n1", Some("n3"))] {
+        let mut run = Run::spawn(lab, &["run", "--node", node, "--", "python3", "-c", PROGRAM])?;
+        let pid = run.ask("kept")?;
+        if let Some(next) = next {
+            done("dunix move", lab.dunix(&["move", "--safe", &pid, next])?)?;
+        }
+        let take = ["checkpoint", "--stop", &pid, image.path()];
+        refused(&lab.dunix(&take)?, 1, "input that it has not read")?;
+        let Run { mut child, say, mut hear, .. } = run;
+        drop(say);
+        hear.read_line(&mut String::new()).map_err(text)?;
+        done("dunix checkpoint --stop", lab.dunix(&take)?)?;
+        wait_within(&mut child, LIMIT).map_err(text)?.ok_or("it does not end")?;
+        let mut back = Run::spawn(lab, &["restore", image.path()])?;
+        let deadline = Instant::now() + LIMIT;
+        while lab.dunix(&["kill", "-s", "USR1", &pid])?.status != 0 {
+            expect("it is back in time", Instant::now() < deadline, true)?;
+        }
+        expect("what it reads", back.line()?.as_str(), "kept b''")?;
+        expect("its status", back.end()?, 0)?;
     }
     Ok(())
 }

@@ -306,6 +306,7 @@ impl Node {
             }
             pages.finish();
         }
+        outlets.streams.check_read(self, wish.pid).await?;
         let memory_bytes = image.memory_bytes();
         asker.image(image.end()).await?;
         asker.say(&CheckpointWord::Whole).await?;

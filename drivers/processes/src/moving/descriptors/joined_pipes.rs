@@ -4,17 +4,20 @@
 //! ```text
 //! an end that a frozen process has --follow each relay--> all stages --settle, writers' first--> what the last one holds
 //! ```
-//! Refuses: a pipe that anybody else may have an end of, and one whose bytes do not all fit into its last stage.
+//! Refuses: a pipe that anybody else may have an end of, and one whose bytes do not all fit into its last stage; input that is
+//! unread while more may come.
 
 use super::opened::{ByLink, is_pipe, note};
 use super::pipes::Pipes;
 use crate::host;
+use crate::moving::parked::script::host as host_failure;
 use crate::node::Node;
-use crate::remote::Holders;
+use crate::remote::{Holders, ready_now};
 use dunix_ids::{NodeId, ObjectId, Pid};
 use dunix_wire::processes::image::RemoteKind;
 use dunix_wire::processes::resident::PipeImage;
 use dunix_wire::processes::{ProcessesAnswer, ProcessesCall, Refusal, Settled, Stage};
+use rustix::event::PollFlags;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,6 +33,8 @@ const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(100);
 pub(crate) const SHARED: &str = "its other end is another process's";
 const FULL: &str =
     "a pipe with more bytes on their way than an image holds; see `dunix run --local`";
+const UNREAD: &str = "input that it has not read, and of which more may come; ask again, or redirect inside the fabric: \
+    `dunix run -- sh -c 'exec job <file'`";
 
 /// A descriptor of a frozen process for a pipe.
 #[derive(Clone, Debug)]
@@ -44,6 +49,25 @@ struct End {
     writes: bool,
 }
 
+impl End {
+    /// Whether it is read, and bytes wait in it.
+    async fn has_unread(&self, node: &Node) -> Result<bool, Refusal> {
+        let (host_pid, number) = self.descriptor;
+        let ready = match self.object {
+            _ if self.writes => return Ok(false),
+            Some(object) => node.ready_at_home(self.pid, object).await,
+            None => host::take_fd(host_pid, number).map(|end| ready_now(&end)),
+        };
+        let ready = ready.map_err(|errno| host_failure(errno, "looking at its input"))?;
+        Ok(ready & PollFlags::IN.bits() != 0)
+    }
+
+    /// `asked`: the first process of the image.
+    fn refusal(&self, what: &str, asked: Pid) -> Refusal {
+        Refusal::Descriptor { fd: self.descriptor.1, what: what.into() }.about(self.pid, asked)
+    }
+}
+
 /// The stages of one pipe, by node and file.
 #[derive(Default)]
 struct Stages {
@@ -55,16 +79,30 @@ struct Stages {
 /// Descriptors that are only read or only written, and lead where one of the first process's standard streams does: the same number for
 /// the same pipe.
 #[derive(Default)]
-pub(crate) struct Streams(BTreeMap<(u32, i32), usize>);
+pub(crate) struct Streams {
+    by_descriptor: BTreeMap<(u32, i32), usize>,
+    /// An end of each pipe.
+    pipes: Vec<End>,
+}
 
 impl Streams {
     pub(crate) fn pipe_of(&self, descriptor: (u32, i32)) -> Option<usize> {
-        self.0.get(&descriptor).copied()
+        self.by_descriptor.get(&descriptor).copied()
+    }
+
+    /// Refuses the image of process `asked` if input has come since [`join`].
+    pub(crate) async fn check_read(&self, node: &Node, asked: Pid) -> Result<(), Refusal> {
+        for end in &self.pipes {
+            if end.has_unread(node).await? {
+                return Err(end.refusal(UNREAD, asked));
+            }
+        }
+        Ok(())
     }
 }
 
 /// Adds the pipes that frozen processes alone have, wherever these lead through. `frozen`: their PIDs and host numbers; `root`: the host
-/// number of the one whose standard streams are given anew.
+/// number of the one whose standard streams are given anew, but for input that has ended and is not all read: that is a pipe like these.
 ///
 /// # Errors
 /// [`Refusal::Descriptor`] for one that holds too much, or that others may have.
@@ -84,9 +122,12 @@ pub(crate) async fn join(
         let mut ends: Vec<End> = left.extract_if(.., is_its).collect();
         ends.push(first.clone());
         let is_stream = |end: &End| Some(end.descriptor.0) == root && end.descriptor.1 < 3;
-        if ends.iter().any(is_stream) && ends.iter().all(|end| end.writes == first.writes) {
-            let pipe = streams.0.len();
-            streams.0.extend(ends.iter().map(|end| (end.descriptor, pipe)));
+        let is_standard =
+            ends.iter().any(is_stream) && ends.iter().all(|end| end.writes == first.writes);
+        if is_standard && !first.has_unread(node).await? {
+            let pipe = streams.pipes.len();
+            streams.by_descriptor.extend(ends.iter().map(|end| (end.descriptor, pipe)));
+            streams.pipes.push(first);
             continue;
         }
         let what = match settle(node, stages, &ends, &host_pids).await {
@@ -97,8 +138,7 @@ pub(crate) async fn join(
             (Settled::Full, _) => FULL,
             (Settled::Shared | Settled::Drained, _) => SHARED,
         };
-        let refusal = Refusal::Descriptor { fd: first.descriptor.1, what: what.into() };
-        return Err(refusal.about(first.pid, frozen[0].0));
+        return Err(first.refusal(if is_standard { UNREAD } else { what }, frozen[0].0));
     }
     Ok(streams)
 }

@@ -193,6 +193,16 @@ pub(crate) fn pipe_image(node: &Node, reader: &OwnedFd) -> Result<Option<PipeIma
     Ok(Some(image))
 }
 
+/// The same of one that nobody writes to any more. A client's input, which is nobody's of the fabric, becomes its root's.
+pub(crate) fn ended_pipe_image(node: &Node, reader: &OwnedFd) -> Result<Option<PipeImage>, Errno> {
+    let Some(content) = content_of(reader)? else { return Ok(None) };
+    let mut stat = fstat(reader)?;
+    stat.st_uid = stat.st_uid.max(node.ids_base);
+    stat.st_gid = stat.st_gid.max(node.ids_base);
+    let (_, image) = image_of(node, reader, &stat, content, None)?.ok_or(Errno::PERM)?;
+    Ok(Some(image))
+}
+
 /// The same by any end, without what it holds.
 pub(crate) fn empty_pipe_image(node: &Node, end: &OwnedFd) -> Option<PipeImage> {
     Some(image_of(node, end, &fstat(end).ok()?, Vec::new(), None).ok()??.1)

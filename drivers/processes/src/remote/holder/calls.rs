@@ -293,6 +293,14 @@ impl Node {
         u32::try_from(outcome.value).map_err(|_| Errno::IO)
     }
 
+    /// Whether another node's object can be read, as `POLL*` bits.
+    pub(crate) async fn ready_at_home(&self, pid: Pid, object: ObjectId) -> Result<u16> {
+        let job = self.look(|state| state.job_of(pid)).ok_or(Errno::SRCH)?;
+        let call = CallArguments::Poll { events: rustix::event::PollFlags::IN.bits() };
+        let outcome = self.run_at_home((pid, job), object, call).await;
+        u16::try_from(outcome.value).map_err(|_| Errno::IO)
+    }
+
     /// Sends a message with descriptors of a process here.
     pub(crate) async fn send_descriptors(
         self: &Arc<Node>,

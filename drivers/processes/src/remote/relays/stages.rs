@@ -7,7 +7,7 @@
 
 use super::pipe_ends::Link;
 use crate::host;
-use crate::moving::pipe_image;
+use crate::moving::{ended_pipe_image, pipe_image};
 use crate::node::Node;
 use crate::remote::image::capture::{access, is_anonymous};
 use crate::remote::{Holders, Purpose, ready_now};
@@ -101,7 +101,10 @@ impl Node {
         let is_fed = !now.inlets.is_empty() || ends.iter().any(writes);
         match (ends.iter().find(reads), now.outlets.len()) {
             (None, 1) if is_fed => Some(Settled::Drained),
-            (Some(reader), 0) if is_fed || ready_now(reader) & PollFlags::HUP.bits() != 0 => {
+            (Some(reader), 0) if ready_now(reader) & PollFlags::HUP.bits() != 0 => {
+                Some(ended_pipe_image(self, reader).ok()?.map_or(Settled::Full, Settled::Last))
+            }
+            (Some(reader), 0) if is_fed => {
                 Some(pipe_image(self, reader).ok()?.map_or(Settled::Full, Settled::Last))
             }
             _ => None,
