@@ -56,6 +56,13 @@ pub fn kept_fabrics() -> io::Result<Vec<String>> {
     Ok(names)
 }
 
+/// Returns where the files of those are, without links: that may be another disk, or a store.
+pub(crate) fn kept_directories() -> io::Result<Vec<PathBuf>> {
+    let own = kept_fabrics()?.into_iter().map(|fabric| files_directory(&fabric));
+    // A store is not asked: it may hang.
+    Ok(own.flat_map(|own| [fs::read_link(own.join(STORE)), own.canonicalize()]).flatten().collect())
+}
+
 /// Names the folder that has the changes of a copy-on-write volume.
 #[must_use]
 pub fn view_folder(volume: VolumeId, name: &str) -> String {

@@ -12,6 +12,7 @@ use crate::{
     config::NodeConfig,
     error::LabError,
     install::users_from,
+    kept::kept_directories,
     node_root::HIDDEN,
     owner::id_first,
     packets::Packets,
@@ -53,7 +54,7 @@ pub enum Sharing {
 /// To be called by the host's root, in a process of one thread.
 ///
 /// # Errors
-/// The host's; `ELOOP` if a symbolic link leads there; a view would be of what fabrics keep.
+/// The host's; `ELOOP` if a symbolic link leads there; it would show what fabrics keep.
 pub fn open_for_node(node: u32, directory: &Path, sharing: Sharing) -> Result<OwnedFd, LabError> {
     let path = directory.display();
     let open = || {
@@ -67,6 +68,7 @@ pub fn open_for_node(node: u32, directory: &Path, sharing: Sharing) -> Result<Ow
     if sharing == Sharing::View {
         return restrict(tree, directory);
     }
+    check_apart_from_state(directory)?;
     let users = users_from(id_first(node)).map_err(LabError::step("map the node's ids"))?;
     match map_ids_recursively(tree.as_fd(), users.as_fd()) {
         Ok(()) => Ok(tree),
@@ -77,6 +79,20 @@ pub fn open_for_node(node: u32, directory: &Path, sharing: Sharing) -> Result<Ow
             let step = format!("show {path} with the node's ids (idmapped mount)");
             Err(LabError::step(step)(error.into()))
         }
+    }
+}
+
+/// Refuses a directory that has or lies in what fabrics keep: who changes the list of shares there gets any other one.
+fn check_apart_from_state(directory: &Path) -> Result<(), LabError> {
+    let kept = kept_directories().map_err(LabError::state(STORE_DIRECTORY))?;
+    let mut states = HIDDEN.iter().flat_map(fs::canonicalize).chain(kept);
+    match states.find(|state| state.starts_with(directory) || directory.starts_with(state)) {
+        Some(state) => Err(LabError::Config(format!(
+            "{} would show the state of fabrics in {}: name a directory beside that",
+            directory.display(),
+            state.display()
+        ))),
+        None => Ok(()),
     }
 }
 

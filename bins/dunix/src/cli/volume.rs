@@ -52,6 +52,7 @@ pub enum VolumeCommand {
 /// change there shows a moment later, but their locks and the fabric's do not exclude each other.
 /// On a file system of a network, what is changed from outside the fabric may never show.
 /// It must not be, contain or lie in the directory of another volume of the same node, unless one of them is made with --cow.
+/// Nor may it show what Dunix keeps: /var/lib/dunix, /run/dunix, or a fabric's folder in the --store of this machine.
 ///
 /// With --cow the directory is never written: programs see what every user of this machine may read there, as root's, but not what is
 /// mounted below it. What they change is kept apart until the volume is removed: in /var/lib/dunix of this machine, or in a lab in

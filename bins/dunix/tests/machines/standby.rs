@@ -155,6 +155,9 @@ fn volumes_of_the_first_node_are_there_as_far_as_its_machine_has_them() {
     let heads = Head::both(&link, &keys);
     let (one, mut standby) = (heads[0].start(UP), heads[1].start(STANDS_BY));
     let two = up(&link, &keys, 2);
+    let store = ["volume", "create", "store", "--path", heads[0].store.to_str().expect("plain")];
+    let refused = one.command(&store).output().expect("nsenter runs");
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("state of fabrics"), "{refused:?}");
     fs::create_dir(one.path("var/lib/own")).expect("made");
     one.dunix(&["volume", "create", "own", "--path", "/var/lib/own", "--mount=/srv/own"]);
     one.dunix(&[

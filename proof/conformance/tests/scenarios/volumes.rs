@@ -456,6 +456,9 @@ fn volumes_are_refused_with_a_reason(lab: &Lab) -> Verdict {
         (&["umount", "one"], "volume one is not mounted"),
         (&["create", "x", "--size", "1M", "--mount"], "--mount=PATH"),
         (&["create", "x", "--path", "/etc/passwd"], "Not a directory"),
+        (&["create", "x", "--path", "/var/lib"], "would show the state of fabrics"),
+        (&["create", "x", "--shared", "--path", "/run"], "would show the state of fabrics"),
+        (&["create", "x", "--path", &format!("/run/dunix/{}", lab.name)], "beside that"),
         (&["create", "x", "--size", "1M", "--node", "n9"], "no node n9; there are n1, n2, n3"),
     ] {
         let refused = dunix(lab, &[&["volume"], arguments].concat())?;
