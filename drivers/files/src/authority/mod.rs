@@ -163,9 +163,16 @@ struct Handle {
     node: NodeId,
     ino: Ino,
     access: Access,
+    /// A reader may be past the cache, too. One of those from before a rest passes for a writer.
+    #[serde(skip)]
+    only_reads: bool,
 }
 
 impl Handle {
+    fn is_for_writing(&self) -> bool {
+        self.access != Access::Cached && !self.only_reads
+    }
+
     /// Its node and whether that may write by it, if it is one of this file.
     fn of(&self, ino: Ino) -> Option<(NodeId, bool)> {
         (self.ino == ino).then(|| (self.node, self.writes(self.node, ino)))
@@ -173,7 +180,7 @@ impl Handle {
 
     /// Whether a node may write to a file by it.
     fn writes(&self, node: NodeId, ino: Ino) -> bool {
-        (self.node, self.ino) == (node, ino) && self.access != Access::Cached
+        (self.node, self.ino) == (node, ino) && self.is_for_writing()
     }
 }
 
@@ -447,7 +454,7 @@ impl Serve for Authority {
         } else {
             self.rest(open.ino)
         }
-        (open.access != Access::Cached).then_some(open.ino)
+        open.is_for_writing().then_some(open.ino)
     }
 
     fn reclaim(&self, node: NodeId, opens: &[Reclaim]) {
@@ -526,7 +533,7 @@ impl State {
         }
         self.tree.opened(ino)?;
         let access = self.holders.opened(ino, node, access_of(open));
-        self.handles.insert(handle, Handle { node, ino, access });
+        self.handles.insert(handle, Handle { node, ino, access, only_reads: !open.write });
         Ok(access)
     }
 }

@@ -86,6 +86,16 @@ impl Drop for Server {
     }
 }
 
+/// Names the first file that inotify(7) says `IN_CLOSE_WRITE` of, when another node reads one and then writes one.
+const CLOSES: &str = r#"
+import ctypes, os, subprocess, sys
+libc = ctypes.CDLL(None)
+libc.inotify_add_watch(queue := libc.inotify_init(), b"r", 8)
+subprocess.run([sys.argv[1], "run", "--node", "n3", "--", "sh", "-c", "cat r/f >/dev/null; : >r/written"], check=True)
+event = os.read(queue, 4096)
+print(event[16:].split(b"\0")[0].decode())
+"#;
+
 /// What a server shows that speaks 9P is a volume, good enough for git(1) and for who locks, links and removes what is open.
 fn a_server_is_a_volume(lab: &Lab) -> Verdict {
     let server = Server::start()?;
@@ -98,6 +108,10 @@ fn a_server_is_a_volume(lab: &Lab) -> Verdict {
     let file = server.shared.path().join("files/r/f");
     fs::write(&file, "changed\n").map_err(|error| error.to_string())?;
     expect(&everywhere(lab, &format!("cat {at}/r/f"))?, "changed\n")?;
+    let binary = dunix_conformance::binary()?.display().to_string();
+    let watch =
+        ["run", "--node", "n2", "--cwd", at, "--", "/usr/bin/python3", "-c", CLOSES, &binary];
+    expect(&lab.dunix(&watch)?.stdout, "written\n")?;
     use_as_the_tree(lab, &notes, |name| ON_SERVERS.contains(&name))?;
     notes.remove()
 }

@@ -45,7 +45,7 @@ impl<S: Store> State<S> {
         };
         let access = self.holders.opened(ino, node, access);
         shared.writers += usize::from(access != Access::Cached);
-        self.handles.insert(handle, Handle { node, ino, access });
+        self.handles.insert(handle, Handle { node, ino, access, only_reads: !open.write });
         if access == Access::Cached {
             self.lasting.insert(handle, ino);
         }

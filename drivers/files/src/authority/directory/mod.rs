@@ -37,7 +37,7 @@ use crate::{
     lock,
 };
 use dunix_ids::{Ino, NodeId, VolumeId};
-use dunix_volume::{Access, Changed, Holders, Places, Weight};
+use dunix_volume::{Changed, Holders, Places, Weight};
 use dunix_wire::files::{
     Engine, Errno, FileReply, FileRequest, Heritage, Kind, Once, OwnFile, PAYLOAD_BYTES_MAX,
     Recall, Reclaim, SetAttr, SetTime, Sighting, Whereabouts,
@@ -99,7 +99,7 @@ struct OpenFile<F> {
     path: Option<Vec<u8>>,
     is_writable: bool,
     opens: usize,
-    /// Those of them that are not [cached](Access::Cached): of a steady store, the ones that may write.
+    /// Those of them that are not [cached](dunix_volume::Access::Cached): of a steady store, the ones that may write.
     writers: usize,
 }
 
@@ -402,7 +402,7 @@ impl<S: Store> Serve for Directory<S> {
             Some(file) => self.rest(open.ino, file),
             None => self.end_writing(open.ino),
         }
-        (open.access != Access::Cached).then_some(open.ino)
+        open.is_for_writing().then_some(open.ino)
     }
 
     fn reclaim(&self, node: NodeId, opens: &[Reclaim]) {
