@@ -18,6 +18,8 @@ pub(crate) struct Here {
     version: u64,
     /// Until the founder knows what this node serves again, tables are only kept: a mount by an older one would end that service.
     has_begun: bool,
+    /// Until then mount points are made: those in `/tmp`, `/run` or a volume in memory do not outlive the fabric.
+    has_started: bool,
     kept: Option<VolumeTable>,
     /// Those of the last table.
     known: BTreeMap<VolumeId, Volume>,
@@ -112,6 +114,7 @@ impl Mounts {
         let table = here.newest(table);
         // It has said what is missing.
         let _ = self.apply(here, table).await;
+        here.has_started = true;
     }
 
     async fn apply(&self, here: &mut Here, table: VolumeTable) -> Result<(), VolumeRefusal> {
@@ -170,6 +173,12 @@ impl Mounts {
             }
         }
         for (path, volume) in here.missing() {
+            if !here.has_started {
+                let at = path.clone();
+                if let Err(error) = self.at_site(move |site| site.make_mount_point(&at)).await {
+                    tracing::warn!(%error, path, "a mount point is not made again");
+                }
+            }
             let (id, node, at) = (volume.id, volume.node, path.clone());
             match self.at_site(move |site| site.mount(&volume, &at)).await {
                 Ok(()) => drop(here.mounted.insert(id, Mounted { path, node })),

@@ -48,6 +48,13 @@ pub trait Site: Send + Sync + 'static {
     /// # Errors
     /// The host's, about the path; this node has the volume and does not serve it yet.
     fn mount(&self, volume: &Volume, path: &str) -> io::Result<()>;
+    /// Makes a mount point again, if it is gone.
+    ///
+    /// # Errors
+    /// The host's; a symbolic link is on the way.
+    fn make_mount_point(&self, _path: &str) -> io::Result<()> {
+        Ok(())
+    }
     /// Takes a mount away.
     ///
     /// # Errors

@@ -3,7 +3,7 @@
 //! The guests' root may have put anything in their places: none leads to what the daemon has, nor holds it up.
 
 use dunix_linux::place::open_inside;
-use rustix::fs::{AtFlags, Mode, OFlags, openat, unlinkat};
+use rustix::fs::{AtFlags, Mode, OFlags, mkdirat, openat, unlinkat};
 use rustix::io::Errno;
 use std::fs::File;
 use std::io::{self, Read};
@@ -36,6 +36,19 @@ pub(super) fn replace(path: &str) -> io::Result<File> {
     Ok(File::from(openat(&folder, name, flags, Mode::from_raw_mode(0o666))?))
 }
 
+/// Makes a folder and those above it, unless they are there. Follows no symbolic link: a user may have made it.
+pub(super) fn make_folders(path: &str) -> io::Result<()> {
+    let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let mut folder = open_inside("/", flags)?;
+    for name in path.split('/').filter(|name| !name.is_empty()) {
+        match mkdirat(&folder, name, Mode::from_raw_mode(0o755)) {
+            Ok(()) | Err(Errno::EXIST) => folder = openat(&folder, name, flags, Mode::empty())?,
+            Err(errno) => return Err(errno.into()),
+        }
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -55,6 +68,7 @@ mod tests {
             assert!(read(other).is_err(), "{other}");
         }
         assert_eq!(read(path).unwrap(), "text");
+        assert!(make_folders(&format!("{linked}.folder")).is_err());
         std::fs::remove_file(path).unwrap();
     }
 }

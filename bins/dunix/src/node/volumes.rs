@@ -1,6 +1,6 @@
 //! The fabric's volumes at this node: served from directories of the machine or from memory, mounted where guests see them.
 
-use super::views;
+use super::{settings, views};
 use dunix_admin_api::{AdminError, ErrorKind, NodeInfo, NodeState, VolumeInfo, VolumeSource};
 use dunix_files::{Backing, Volumes};
 use dunix_ids::{Ino, NodeId, VolumeId};
@@ -208,6 +208,13 @@ impl Site for GuestMounts {
         }
         self.mounted().insert(volume.id, Mounted { path, id, way, _porch: porch });
         Ok(())
+    }
+
+    fn make_mount_point(&self, path: &str) -> io::Result<()> {
+        among_guests(&self.mounts, self.id_first, || {
+            rustix::process::umask(rustix::fs::Mode::empty());
+            if Path::new(path).try_exists()? { Ok(()) } else { settings::make_folders(path) }
+        })
     }
 
     fn unmount(&self, volume: VolumeId) -> io::Result<()> {

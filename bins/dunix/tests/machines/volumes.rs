@@ -115,8 +115,11 @@ fn volumes_come_back_with_their_machines() {
         one.dunix(&["run", "--", "mkdir", &path]);
         one.dunix(&["volume", "mount", name, &path]);
     }
+    // Its mount point does not outlive the fabric.
+    one.dunix(&["volume", "create", "scratch", "--size", "1M", "--mount=/tmp/lasting/scratch"]);
     one.dunix(&["run", "--", "sh", "-c", "echo of the fabric | tee /near/g > /far/g"]);
-    let look = "cd / && stat -c '%d %i %n' near far memory near/* far/* && cat near/* far/* && ls -A memory";
+    let look = "cd / && stat -c '%d %u' tmp/lasting tmp/lasting/scratch \
+        && stat -c '%d %i %n' near far memory near/* far/* && cat near/* far/* && ls -A memory";
     let before = on_both(&one, look);
     assert!(before.ends_with("of near\nof the fabric\nof far\nof the fabric\n"), "{before}");
     one.dunix(&["run", "--", "touch", "/memory/lost"]);
