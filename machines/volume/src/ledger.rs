@@ -3,7 +3,10 @@
 //! Owns: the limits, what each file was last seen to take, the sums. Refuses: looking at files. Invariant: the sums are those of
 //! the files.
 
-use alloc::{collections::BTreeMap, vec::Vec};
+use alloc::{
+    collections::{BTreeMap, BTreeSet},
+    vec::Vec,
+};
 use dunix_ids::Ino;
 use dunix_wire::{
     files::{Attr, Statfs},
@@ -26,6 +29,8 @@ pub struct Ledger {
     limits: Amounts,
     used: Amounts,
     files: BTreeMap<Entry, (u32, Amount)>,
+    /// Named files that were not seen since a count began.
+    unseen: BTreeSet<Entry>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -98,6 +103,20 @@ impl Ledger {
         !self.limits.is_empty()
     }
 
+    /// All files are about to be counted. Meanwhile they count as before.
+    pub fn begin_count(&mut self) {
+        self.unseen =
+            self.files.range(..Entry::Nameless(Ino(0))).map(|(entry, _)| *entry).collect();
+    }
+
+    /// If the count has missed none, those that it has not found are no more.
+    pub fn end_count(&mut self, is_whole: bool) {
+        let unseen = core::mem::take(&mut self.unseen);
+        if is_whole {
+            unseen.into_iter().for_each(|entry| self.put(entry, None));
+        }
+    }
+
     /// A file was found when all were counted.
     pub fn count(&mut self, weight: Weight) {
         if weight.is_named {
@@ -125,6 +144,7 @@ impl Ledger {
     }
 
     fn put(&mut self, entry: Entry, weight: Option<Weight>) {
+        self.unseen.remove(&entry);
         if let Some(former) = self.files.remove(&entry) {
             self.book(former, u64::saturating_sub);
         }

@@ -391,9 +391,9 @@ impl Serve for Authority {
         Some(Weight::of(ino.0, &attr))
     }
 
-    fn count(&self, census: &mut Census<'_>) {
+    fn count(&self, census: &mut Census<'_>) -> bool {
         let next = |last: &Ino| self.state().tree.next_upper(*last);
-        std::iter::successors(next(&Ino(0)), next).all(|ino| census(&|| self.weigh(ino)));
+        std::iter::successors(next(&Ino(0)), next).all(|ino| census(&|| self.weigh(ino)))
     }
 
     fn tree(&self) -> Option<&Authority> {

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! The limits are an extended attribute of the volume's root that no program sees, so that they are wherever the volume is served next.
-//! What is used is counted anew then. Invariant: a volume without quotas is not weighed.
+//! What is used is counted anew then, and when it matters after others have changed the store. Invariant: a volume without quotas is not weighed.
 
 use super::{Again, Effort, Outcome, Serve, data::COPY_BYTES_MAX};
 use crate::{held::changes, lock, mapped::is_written_back};
@@ -19,7 +19,7 @@ use dunix_wire::{
 use rustix::fs::FallocateFlags;
 use std::{
     sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 /// The extended attribute.
@@ -30,6 +30,8 @@ const MARGIN: Amount = Amount { bytes: 64 << 20, files: 1 << 13 };
 const NEAR_MAX: usize = 256;
 /// How long an answer about quotas waits until all files are counted.
 const COUNTED_WITHIN: Duration = Duration::from_secs(2);
+/// After a count there is no other for so many times as long as it took.
+const PAUSE_PER_COUNT: u32 = 9;
 
 pub(crate) struct Quotas {
     me: NodeId,
@@ -48,6 +50,12 @@ struct State {
     ledger: Ledger,
     /// How many threads count all files.
     counting: u32,
+    /// The store's [changes by others](Serve::outside_changes) that the last whole count has seen.
+    changes_counted: u64,
+    /// No count begins for them before.
+    pause_until: Option<Instant>,
+    /// How many renames there were: a count may miss what is moved.
+    renames: u64,
 }
 
 /// What a request fills of a file.
@@ -117,9 +125,8 @@ impl Quotas {
             }
             self.begin(&mut state, limits);
         }
-        let waited =
-            self.counted.wait_timeout_while(state, COUNTED_WITHIN, |state| state.counting > 0);
-        let State { ledger, counting } = &mut *waited.unwrap_or_else(PoisonError::into_inner).0;
+        self.count_if_outdated(&mut state);
+        let State { ledger, counting, .. } = &mut *self.await_count(state);
         self.weigh_nameless(ledger);
         let known = |quota: Quota| Quota { used: quota.used.filter(|_| *counting == 0), ..quota };
         Outcome::of(FileReply::Quotas(ledger.quotas().map(known).collect())).recalling(recalls)
@@ -130,30 +137,73 @@ impl Quotas {
         let is_first = !state.ledger.has_limits() && !limits.is_empty();
         state.ledger.set_limits(limits);
         if is_first {
-            let quotas = Arc::clone(self);
-            match std::thread::Builder::new().name("quotas".into()).spawn(move || quotas.count()) {
-                Ok(_) => state.counting += 1,
-                Err(error) => {
-                    tracing::error!(%error, "files count for quotas only when they change")
-                }
-            }
+            self.begin_count(state);
+        }
+    }
+
+    fn begin_count(self: &Arc<Self>, state: &mut State) {
+        let quotas = Arc::clone(self);
+        match std::thread::Builder::new().name("quotas".into()).spawn(move || quotas.count()) {
+            Ok(_) => state.counting += 1,
+            Err(error) => tracing::error!(%error, "files count for quotas only when they change"),
         }
     }
 
     /// Until nobody else has the volume, or that has no quotas.
     fn count(self: Arc<Self>) {
-        self.store.count(&mut |weigh| {
+        let (begun, changes) = (Instant::now(), self.store.outside_changes());
+        let renames = {
+            let mut state = self.lock();
+            state.ledger.begin_count();
+            state.renames
+        };
+        let is_through = self.store.count(&mut |weigh| {
             let ledger = &mut self.lock().ledger;
             weigh().into_iter().for_each(|weight| ledger.count(weight));
             ledger.has_limits() && Arc::strong_count(&self) > 1
         });
-        self.lock().counting -= 1;
+        let _no_rename = self.replacing.lock();
+        let mut state = self.lock();
+        let is_whole = is_through && state.renames == renames && state.counting == 1;
+        state.ledger.end_count(is_whole);
+        if is_whole {
+            state.changes_counted = changes;
+        }
+        state.pause_until = Some(Instant::now() + begun.elapsed() * PAUSE_PER_COUNT);
+        state.counting -= 1;
         self.counted.notify_all();
+    }
+
+    /// Returns whether others have changed the store since it was counted.
+    fn count_if_outdated(self: &Arc<Self>, state: &mut State) -> bool {
+        let is_outdated =
+            state.ledger.has_limits() && state.changes_counted != self.store.outside_changes();
+        let may_count = state.pause_until.is_none_or(|until| until <= Instant::now());
+        if is_outdated && may_count && state.counting == 0 {
+            self.begin_count(state);
+        }
+        is_outdated
+    }
+
+    fn await_count<'a>(&self, state: MutexGuard<'a, State>) -> MutexGuard<'a, State> {
+        let waited =
+            self.counted.wait_timeout_while(state, COUNTED_WITHIN, |state| state.counting > 0);
+        waited.unwrap_or_else(PoisonError::into_inner).0
+    }
+
+    /// Takes in what has gone without a request. May block if others have changed the store.
+    fn refreshed(self: &Arc<Self>) -> MutexGuard<'_, State> {
+        let mut state = self.lock();
+        if self.count_if_outdated(&mut state) {
+            state = self.await_count(state);
+        }
+        self.weigh_nameless(&mut state.ledger);
+        state
     }
 
     /// Has a request answered as the quotas let it.
     pub(super) fn guard(
-        &self,
+        self: &Arc<Self>,
         (from, request, payload): (NodeId, &FileRequest, &[u8]),
         answer: impl FnOnce() -> Result<Outcome, Again>,
     ) -> Result<Outcome, Again> {
@@ -170,17 +220,18 @@ impl Quotas {
                 let shown = names.filter(|name| name.strip_suffix(&[0]) != Some(LIMITS));
                 outcome.payload = shown.flatten().copied().collect();
             }
-            (_, Ok(FileReply::Statfs(sizes))) => {
-                let ledger = &mut self.lock().ledger;
-                self.weigh_nameless(ledger);
-                *sizes = ledger.shown(*sizes);
-            }
+            (_, Ok(FileReply::Statfs(sizes))) => *sizes = self.refreshed().ledger.shown(*sizes),
             _ => {}
         }
         Ok(outcome)
     }
 
-    fn admit(&self, from: NodeId, request: &FileRequest, payload: &[u8]) -> Result<(), Errno> {
+    fn admit(
+        self: &Arc<Self>,
+        from: NodeId,
+        request: &FileRequest,
+        payload: &[u8],
+    ) -> Result<(), Errno> {
         let refusal = match request {
             FileRequest::Getxattr { name, .. } if name.0 == LIMITS => return Err(Errno::ENODATA),
             FileRequest::Setxattr { name, .. } | FileRequest::Removexattr { name, .. }
@@ -196,13 +247,8 @@ impl Quotas {
         let part = Part::of(request, payload);
         let Some((user, more)) = self.growth(from, request, part) else { return Ok(()) };
         let has_room = |ledger: &Ledger| ledger.admits(user, more) && !ledger.is_exceeded(user);
-        let fits = {
-            let ledger = &mut self.lock().ledger;
-            if !has_room(ledger) {
-                self.weigh_nameless(ledger);
-            }
-            has_room(ledger)
-        };
+        let fits = has_room(&self.lock().ledger);
+        let fits = fits || has_room(&self.refreshed().ledger);
         // A store that knows no holes calls them data.
         let replaces = |part: Part| {
             (more.bytes == 0 || self.shows_holes(from, part.ino)) && self.is_data(from, part)
@@ -279,7 +325,8 @@ impl Quotas {
             Ok(FileReply::Entry(attr, _) | FileReply::Created { attr, .. }) => Some(attr.ino),
             _ => None,
         };
-        let ledger = &mut self.lock().ledger;
+        let State { ledger, renames, .. } = &mut *self.lock();
+        *renames += u64::from(matches!(request, FileRequest::Rename { .. }));
         if victim.is_some() {
             self.weigh_nameless(ledger);
         }

@@ -163,8 +163,8 @@ pub(crate) trait Serve: Send + Sync {
     fn redo(&self, from: NodeId, once: Once, done: &Done<'_>) -> Result<Outcome, Again>;
     /// What a file takes of the volume; `None`: it is no more.
     fn weigh(&self, ino: Ino) -> Option<Weight>;
-    /// Goes through all files that take something. Holds up nobody, and may miss what is moved meanwhile.
-    fn count(&self, census: &mut Census<'_>);
+    /// Goes through all files that take something. Holds up nobody, and may miss what is moved meanwhile. Returns whether it has got through.
+    fn count(&self, census: &mut Census<'_>) -> bool;
     /// The path of a directory from the volume's root, `.` for that itself; `None`: it has none.
     fn path(&self, dir: Ino) -> Option<Vec<u8>>;
     /// [`dunix_volume::Holders::readers`]; none if memory says that nobody may execute the file.
@@ -197,6 +197,10 @@ pub(crate) trait Serve: Send + Sync {
     /// Whether a change of data may have all of the file copied first.
     fn copies_up(&self) -> bool {
         false
+    }
+    /// A count that rises when others have changed what is [counted](Serve::count).
+    fn outside_changes(&self) -> u64 {
+        0
     }
     /// Whether an earlier life has made a change.
     fn has_made(&self, _from: NodeId, _once: Once) -> bool {

@@ -95,7 +95,7 @@ print(outcome(os.pwrite, sparse, bytes(1 << 20), 0), outcome(os.pwrite, sparse, 
     volume.remove()
 }
 
-/// What was there before counts; statvfs(3) shows the quota, and listxattr(2) not where it is kept.
+/// What was there before counts until the machine removes it; statvfs(3) shows the quota, and listxattr(2) not where it is kept.
 fn a_volume_keeps_its_quota(lab: &Lab) -> Verdict {
     let shared = Scratch::new()?;
     let used =
@@ -115,6 +115,9 @@ fn a_volume_keeps_its_quota(lab: &Lab) -> Verdict {
         &everywhere(lab, &script)?,
         &format!("4194304 {used}\nDisk quota exceeded\n[]\nrefused\n"),
     )?;
+    shared.script("rm g d/f")?;
+    let fill = "timeout 10 sh -c 'until head -c 3M /dev/zero > h; do sleep 0.05; done'; rm h";
+    everywhere(lab, &format!("cd {}; {fill}", volume.path))?;
     volume.remove()
 }
 

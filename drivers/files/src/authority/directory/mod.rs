@@ -125,6 +125,11 @@ impl<S: Store> Clone for Ask<'_, S> {
 
 impl<S: Store> Copy for Ask<'_, S> {}
 
+/// Whether an error of a store leaves open if the file is there.
+fn is_no_answer(errno: Errno) -> bool {
+    matches!(errno, Errno::EIO | Errno::EMFILE | Errno::ENFILE | Errno::ENOMEM)
+}
+
 /// How many descriptors this process may have (getrlimit(2)).
 fn descriptors_max() -> usize {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
@@ -232,7 +237,7 @@ impl<S: Store> Directory<S> {
             Ok(file) if self.is_it(ino, &file) => Ok(Trace::Named(Arc::new(file))),
             // To look it up again would not help.
             Ok(_) if ino == Ino::ROOT => Err(Errno::EIO),
-            Err(errno @ (Errno::EIO | Errno::EMFILE | Errno::ENFILE | Errno::ENOMEM)) => Err(errno),
+            Err(errno) if is_no_answer(errno) => Err(errno),
             // Somebody else may have put another one there.
             _ => self.where_opened(ino).or(held.map(Trace::Held)).ok_or(Errno::ESTALE),
         }
@@ -352,21 +357,28 @@ impl<S: Store> Serve for Directory<S> {
         (weight.is_named || self.state().open.contains_key(&ino)).then_some(weight)
     }
 
-    fn count(&self, census: &mut Census<'_>) {
-        let mut folders = vec![b".".to_vec()];
+    fn count(&self, census: &mut Census<'_>) -> bool {
+        let (mut folders, mut is_whole) = (vec![b".".to_vec()], true);
+        let mut note = |errno: &Errno| is_whole &= !is_no_answer(*errno);
         while let Some(path) = folders.pop() {
-            let Ok(dir) = self.store.find(&path) else { continue };
+            let Ok(dir) = self.store.find(&path).inspect_err(&mut note) else { continue };
             if !census(&|| self.weight_of(&dir)) {
-                return;
+                return false;
             }
-            for Listed { name, kind, .. } in self.store.list(&dir).unwrap_or_default() {
+            let listed = self.store.list(&dir).inspect_err(&mut note);
+            for Listed { name, kind, .. } in listed.unwrap_or_default() {
                 if kind == Kind::Directory {
                     folders.push([&path[..], &name].join(&b'/'));
-                } else if let Ok(file) = self.store.child(&dir, &name) {
+                } else if let Ok(file) = self.store.child(&dir, &name).inspect_err(&mut note) {
                     census(&|| self.weight_of(&file));
                 }
             }
         }
+        is_whole
+    }
+
+    fn outside_changes(&self) -> u64 {
+        self.state().marks.changes
     }
 
     fn news(&self) -> Option<&News> {

@@ -33,6 +33,8 @@ pub(super) struct Marks {
     is_local: bool,
     /// How many changes of names were heard of.
     heard: u64,
+    /// How many changes others have made, of any kind.
+    pub(super) changes: u64,
 }
 
 impl Marks {
@@ -93,6 +95,7 @@ impl<S: Store> Directory<S> {
 
     fn recalls_for(&self, change: &Change, deeds: &mut Vec<Deed>) -> Option<Recalls> {
         let mut state = self.state();
+        state.marks.changes += u64::from(!matches!(change, Change::Renamed(..)));
         state.marks.heard += u64::from(!matches!(change, Change::File(..) | Change::Renamed(..)));
         let (handle, name) = match change {
             Change::Name(handle, name, _)
