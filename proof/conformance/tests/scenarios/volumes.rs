@@ -176,6 +176,8 @@ fn a_directory_is_a_volume(lab: &Lab) -> Verdict {
     // One number of the file system and of each file; not the tree's.
     let numbers = "stat -c '%d %i %n' . from-host; stat -c %d / . | uniq | wc -l; ls -ia | sort";
     everywhere(lab, &format!("cd {at}; {numbers}"))?;
+    // The machine's settings are not among what programs write.
+    expect(&everywhere(lab, "findmnt -no VFS-OPTIONS /sys | cut -d, -f1")?, "ro\n")?;
     let shown = format!(
         "cd {at}; findmnt -no SOURCE,FSTYPE,TARGET {at} | tr -s ' '; mount | grep -c '^data on {at} type fuse.dunix (rw,nosuid,nodev'
          df --output=source,target {at} | tail -1 | tr -s ' '; grep -c ' / {at} rw,nosuid,nodev' /proc/self/mountinfo
