@@ -94,6 +94,8 @@ pub enum Refusal {
     Renamed { what: String },
     /// Who had asked for the move has given it up.
     Cancelled,
+    /// The node that was asked to move it has not answered, and may have done so.
+    Unanswered { why: String },
     /// Another process, which has to move at the same instant, does not; its reason,
     /// by its place in [`Refusal::NAMES`] and in words.
     Companion { pid: Pid, reason: u8, words: String },
@@ -101,7 +103,7 @@ pub enum Refusal {
 
 impl Refusal {
     /// The names of all reasons, in the order of the variants; [`Refusal::Companion`] has that of its reason.
-    pub const NAMES: [&'static str; 36] = [
+    pub const NAMES: [&'static str; 37] = [
         "no-such-process",
         "already-there",
         "node-not-live",
@@ -138,7 +140,11 @@ impl Refusal {
         "protocol",
         "renamed",
         "cancelled",
+        Refusal::UNANSWERED,
     ];
+
+    /// The name of the one after which it is not known where the process is.
+    pub const UNANSWERED: &str = "unanswered";
 
     /// The reason's name, without details: for counting, `--json` and the manual.
     #[must_use]
@@ -186,6 +192,7 @@ impl Refusal {
             Refusal::Protocol => 33,
             Refusal::Renamed { .. } => 34,
             Refusal::Cancelled => 35,
+            Refusal::Unanswered { .. } => 36,
             Refusal::Companion { reason, .. } => *reason,
         }
     }
@@ -297,6 +304,9 @@ impl fmt::Display for Refusal {
             Refusal::LostWithTarget => f.write_str("the target died and it with it"),
             Refusal::ShuttingDown => f.write_str("the node is shutting down"),
             Refusal::Cancelled => f.write_str("the move was cancelled"),
+            Refusal::Unanswered { why } => {
+                write!(f, "its node has not answered ({why}); see `dunix ps`")
+            }
             Refusal::Protocol => f.write_str("a node said what makes no sense"),
             Refusal::Companion { pid, words, .. } if Self::LOSING.contains(&self.name()) => {
                 write!(f, "process {pid}, which moved with it, is lost: {words}")
@@ -358,6 +368,7 @@ mod tests {
             Refusal::Protocol,
             Refusal::Renamed { what: text() },
             Refusal::Cancelled,
+            Refusal::Unanswered { why: text() },
         ]
     }
 

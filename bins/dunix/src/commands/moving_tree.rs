@@ -314,6 +314,8 @@ impl Progress {
 pub(super) fn whereabouts(refused: &MoveRefused) -> &'static str {
     if Refusal::LOSING.contains(&refused.reason.as_str()) {
         "has moved"
+    } else if refused.reason == Refusal::UNANSWERED {
+        "may have moved, stayed or ended"
     } else {
         "stays where it is"
     }

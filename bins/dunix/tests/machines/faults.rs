@@ -159,10 +159,19 @@ fn check(name: &str, faults: &[Fault], death: Death, options: &[&str]) {
         dead = Some(victim);
         let nodes = nodes_of(&one.dunix(&["ps", "--json"]), MARK);
         assert_eq!(nodes.len(), usize::from(lives), "{step}: it runs at {nodes:?}");
-        assert!(!moved.status.success() || nodes == [u64::from(TARGET)], "{step}: {moved:?}");
-        if victim == TARGET {
-            let reason = if lives { "target-died" } else { "lost-" };
-            assert!(String::from_utf8_lossy(&moved.stdout).contains(reason), "{step}: {moved:?}");
+        let said = String::from_utf8_lossy(&moved.stdout);
+        if moved.status.success() {
+            // Only one thread pauses: a safe move may be over before the cable of its target is cut.
+            let was_over = (death, victim, lives) == (Death::CutOff, TARGET, false)
+                && options.contains(&"--safe");
+            assert!(nodes == [u64::from(TARGET)] || was_over, "{step}: {said}");
+        } else {
+            let reason = match (victim, lives) {
+                (TARGET, true) => "target-died",
+                (TARGET, false) => "lost-",
+                _ => "unanswered",
+            };
+            assert!(said.contains(reason), "{step}: {said}");
         }
         if lives {
             one.dunix(&["kill", "-s", "KILL", &counting.pid]);

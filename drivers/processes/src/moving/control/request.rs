@@ -9,7 +9,7 @@ use crate::{Boxed, Processes};
 use dunix_ids::{Company, NodeId, Pid};
 use dunix_wire::Topic;
 use dunix_wire::processes::{
-    Answer, Errno, MoveId, MoveReport, MoveRequest, MoveWish, ProcessesAnswer, ProcessesCall,
+    Answer, MoveId, MoveReport, MoveRequest, MoveWish, ProcessesAnswer, ProcessesCall,
     ProcessesMessage, Refusal,
 };
 use std::collections::BTreeMap;
@@ -132,10 +132,7 @@ impl Node {
         match answer.map(|body| dunix_wire::decode(&body)) {
             Ok(Ok(ProcessesAnswer::Moved(moved))) => moved,
             Ok(_) => Some(Err(Refusal::Protocol)),
-            Err(error) => {
-                let doing = Refusal::text(&format!("asking {at} to move it ({error})"));
-                Some(Err(Refusal::Host { errno: Errno::EHOSTUNREACH, doing }))
-            }
+            Err(error) => Some(Err(Refusal::Unanswered { why: Refusal::text(&error.to_string()) })),
         }
     }
 
