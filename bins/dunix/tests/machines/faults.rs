@@ -161,10 +161,7 @@ fn check(name: &str, faults: &[Fault], death: Death, options: &[&str]) {
         assert_eq!(nodes.len(), usize::from(lives), "{step}: it runs at {nodes:?}");
         let said = String::from_utf8_lossy(&moved.stdout);
         if moved.status.success() {
-            // Only one thread pauses: a safe move may be over before the cable of its target is cut.
-            let was_over = (death, victim, lives) == (Death::CutOff, TARGET, false)
-                && options.contains(&"--safe");
-            assert!(nodes == [u64::from(TARGET)] || was_over, "{step}: {said}");
+            assert_eq!(nodes, [u64::from(TARGET)], "{step}: {said}");
         } else {
             let reason = match (victim, lives) {
                 (TARGET, true) => "target-died",
