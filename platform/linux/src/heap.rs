@@ -1,4 +1,4 @@
-//! The C library's heap: what this process has of the machine's memory, and giving back what it has freed.
+//! The C library's heap: giving back what this process has freed.
 
 /// Arenas that a daemon is to be started with at most (`glibc.malloc.arena_max`): as many as two processors get anyway.
 pub const ARENAS_MAX: usize = 16;
@@ -8,17 +8,6 @@ pub const KEPT_BYTES: i32 = 32 << 20;
 const PAD_BYTES: i32 = 128 << 10;
 /// Who frees less does not look at the end of his arena.
 const MUCH_BYTES: usize = 64 << 10;
-
-/// Returns the KiB that are resident and its own (proc(5), `RssAnon`).
-///
-/// # Errors
-/// The host's.
-pub fn own_kib() -> std::io::Result<u64> {
-    let status = crate::read_text("/proc/self/status")?;
-    let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:"));
-    let kib = line.and_then(|line| line.split_whitespace().next()?.parse().ok());
-    kib.ok_or_else(|| std::io::ErrorKind::InvalidData.into())
-}
 
 /// Gives whole free pages back to the kernel (malloc_trim(3)). Who allocates meanwhile waits.
 ///

@@ -8,24 +8,19 @@ use std::time::Duration;
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// CPU time between two looks of a daemon at rest, at most.
 const AT_REST: Duration = Duration::from_millis(40);
-/// Less is not worth the faults that it would take to get it again.
-const GROWN_KIB: u64 = 512;
 
 /// Never ends.
 pub(super) async fn tend() {
     let used = || Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default();
-    let own_kib = || heap::own_kib().unwrap_or(0);
-    let (mut rounds, mut before, mut least, mut has_worked) =
-        (Rounds::new(LOOK_EVERY), used(), own_kib(), false);
+    let (mut rounds, mut before, mut has_worked) = (Rounds::new(LOOK_EVERY), used(), false);
     loop {
         rounds.tick().await;
         let now = used();
         if now - std::mem::replace(&mut before, now) > AT_REST {
             has_worked = true;
-        } else if std::mem::take(&mut has_worked) && own_kib() > least + GROWN_KIB {
+        } else if std::mem::take(&mut has_worked) {
             // A task that panicked took the process with it.
             let _ = tokio::task::spawn_blocking(heap::trim).await;
-            least = own_kib();
         }
     }
 }
