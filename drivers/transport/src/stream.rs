@@ -434,10 +434,14 @@ struct State {
 /// Where pieces go that come.
 #[derive(Default)]
 struct Inbox {
-    /// In order.
-    unread: VecDeque<Bytes>,
+    /// Boxed: idle streams may have a taker.
+    unread: Option<Box<Unread>>,
     taker: Option<Arc<dyn Taker>>,
 }
+
+/// Pieces that have come, in order.
+#[derive(Default)]
+struct Unread(VecDeque<Bytes>);
 
 impl State {
     fn new(topic: Topic) -> State {
@@ -479,11 +483,11 @@ impl State {
     }
 
     fn has_unread(&self) -> bool {
-        self.inbox.as_ref().is_some_and(|it| !it.unread.is_empty())
+        self.inbox.as_ref().and_then(|it| it.unread.as_ref()).is_some_and(|it| !it.0.is_empty())
     }
 
     fn next_unread(&mut self) -> Option<Bytes> {
-        self.inbox.as_mut()?.unread.pop_front()
+        self.inbox.as_mut()?.unread.as_mut()?.0.pop_front()
     }
 
     fn poll_received(&mut self, waker: &Waker) -> Poll<()> {
@@ -492,7 +496,7 @@ impl State {
         }
         // Nothing may come for long, and it has room for the most pieces that ever waited.
         self.inbox.take_if(|it| it.taker.is_none());
-        self.inbox.iter_mut().for_each(|it| it.unread = VecDeque::new());
+        self.inbox.iter_mut().for_each(|it| it.unread = None);
         self.receive_waker = Some(waker.clone());
         Poll::Pending
     }
@@ -589,7 +593,9 @@ impl Cell {
                     let taken = state.take(&body);
                     is_news = taken < body.len();
                     if is_news {
-                        state.inbox.get_or_insert_default().unread.push_back(body.split_off(taken));
+                        let unread =
+                            state.inbox.get_or_insert_default().unread.get_or_insert_default();
+                        unread.0.push_back(body.split_off(taken));
                     }
                     if taken > 0 { state.receiving.consume(taken as u64) } else { None }
                 } else {
@@ -671,6 +677,6 @@ mod tests {
     #[test]
     fn an_idle_end_is_small() {
         let bytes = size_of::<super::Cell>();
-        assert!(bytes <= 136, "{bytes} bytes");
+        assert!(bytes <= 136 && size_of::<super::Inbox>() <= 24, "{bytes} bytes");
     }
 }
