@@ -2,7 +2,7 @@
 //! that it was killed. It never runs twice, and of what it writes nothing is lost or doubled.
 
 use crate::rig::{Keys, Link, Machine};
-use crate::{UP, first_line, nodes_of, start_with_fault, up};
+use crate::{UP, first_line, lists, nodes_of, start_with_fault, up};
 use dunix_scenarios::is_full;
 use rustix::process::Signal;
 use std::io::{BufRead, BufReader, Lines};
@@ -154,7 +154,12 @@ fn check(name: &str, faults: &[Fault], death: Death, options: &[&str]) {
         assert_eq!(counting.goes_on(), lives, "{step}: {moved:?}");
         match death {
             Death::Killed => assert!(machine.has_crashed(), "{step} was never reached"),
-            Death::CutOff => link.mend(cable),
+            Death::CutOff => {
+                // The move may have been over without it.
+                let left = ["n1", if victim == SOURCE { "n3" } else { "n2" }];
+                one.wait_until_prints(&["nodes", "--json"], lists(&left));
+                link.mend(cable);
+            }
         }
         dead = Some(victim);
         let nodes = nodes_of(&one.dunix(&["ps", "--json"]), MARK);
