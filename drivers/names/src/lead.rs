@@ -2,6 +2,7 @@
 //!
 //! Most connections are idle. Such a one has only its [`Relay`], which is [`Dormant`].
 
+use crate::led_socket::{LedSocket, Try};
 use crate::{Names, lock, sockets, taking::Taking};
 use bytes::Bytes;
 use dunix_ids::NodeId;
@@ -17,14 +18,14 @@ use dunix_wire::{
 };
 use rustix::{
     io::Errno,
-    net::{SendFlags, Shutdown, send, shutdown, sockopt},
+    net::{RecvFlags, SendFlags, Shutdown, recv, send, shutdown, sockopt},
 };
 use std::{
     future::poll_fn,
     hash::BuildHasher,
     io,
     net::SocketAddr,
-    os::fd::AsFd,
+    os::fd::{AsFd, OwnedFd},
     pin::pin,
     sync::{
         Arc, Weak,
@@ -34,7 +35,6 @@ use std::{
     time::Duration,
 };
 use tokio::{
-    io::Interest,
     net::{TcpListener, TcpStream},
     sync::{Notify, oneshot},
     task::coop,
@@ -104,7 +104,7 @@ async fn depart(
     let header = dunix_wire::encode(&connection);
     let opened = names.0.mesh.open_stream(holder, Topic::Names, header).await;
     match opened {
-        Ok(stream) => Some(Relay::new(names, connection, Faces::Client, socket, stream)),
+        Ok(stream) => Relay::new(names, connection, Faces::Client, socket, stream),
         Err(error) => {
             tracing::debug!(?connection, %error, "the listener's node cannot be reached");
             reset(&socket);
@@ -126,7 +126,9 @@ pub(crate) async fn arrive(names: Names, connection: Connection, mut stream: Mes
     match connected {
         Ok(socket) => {
             keep_small(&socket);
-            dormant::spawn(Relay::new(names, connection, Faces::Server, socket, stream));
+            if let Some(relay) = Relay::new(names, connection, Faces::Server, socket, stream) {
+                dormant::spawn(relay);
+            }
         }
         Err(error) => tracing::debug!(?connection, %error, "the listener refuses"),
     }
@@ -167,16 +169,23 @@ struct Relay {
 }
 
 impl Relay {
+    /// `None`: the socket cannot be watched, and both sides are reset.
     fn new(
         names: Names,
         connection: Connection,
         faces: Faces,
         socket: TcpStream,
         stream: MeshStream,
-    ) -> Relay {
+    ) -> Option<Relay> {
         // Small replies must not wait for more. An urgent byte is not waited for unless it is among the others.
         let _ = socket.set_nodelay(true);
         let _ = sockopt::set_socket_oobinline(&socket, true);
+        let socket = Arc::new(OwnedFd::from(socket.into_std().ok()?));
+        let watched = LedSocket::new(&names.0.edges, socket.clone()).inspect_err(|error| {
+            tracing::warn!(?connection, %error, "cannot watch a connection");
+            reset(&socket);
+        });
+        let socket = watched.ok()?;
         let name = (stream.peer(), named_as(connection, sockets::canonical), faces);
         let (reset, is_claimed, has_urged) = Default::default();
         let taking = Taking::new();
@@ -184,7 +193,7 @@ impl Relay {
         lock(&side.names.0.relayed).insert(key_of(&side.names, name), Arc::downgrade(&side));
         let (sender, mut receiver) = stream.split();
         receiver.set_taker(side.clone());
-        Relay { sender: Some(sender), receiver: Some(receiver), side }
+        Some(Relay { sender: Some(sender), receiver: Some(receiver), side })
     }
 
     /// Carries bytes until the connection ends; `None`: until both directions [rest](Flow::rest).
@@ -194,9 +203,16 @@ impl Relay {
         let mut outwards = pin!(outwards(side, flow, &mut self.sender, has_written));
         let mut inwards = pin!(inwards(side, flow, &mut self.receiver, writing));
         let mut both = pin!(async { tokio::try_join!(&mut outwards, &mut inwards) });
-        poll_fn(|cx| match both.as_mut().poll(cx) {
-            Poll::Pending if flow.resting.load(Ordering::Relaxed) == 2 => Poll::Ready(None),
-            polled => polled.map(|ended| Some(ended.map(drop))),
+        poll_fn(|cx| {
+            loop {
+                match both.as_mut().poll(cx) {
+                    Poll::Pending if flow.resting.load(Ordering::Relaxed) == 2 => {
+                        break Poll::Ready(None);
+                    }
+                    Poll::Pending if side.socket.look(cx) => {}
+                    polled => break polled.map(|ended| Some(ended.map(drop))),
+                }
+            }
         })
         .await
     }
@@ -205,7 +221,8 @@ impl Relay {
 impl Dormant for Relay {
     /// Waits for all that ends the [rest](Flow::rest) of a direction.
     fn poll_news(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let has_news = self.side.socket.poll_read_ready(cx).is_ready()
+        let has_news = self.side.socket.look(cx)
+            || self.side.socket.is_worth(Try::Read)
             || self.side.taking.poll_taken(cx).is_ready()
             || self.sender.as_mut().is_some_and(|it| it.poll_closed(cx).is_ready())
             || self.receiver.as_mut().is_some_and(|it| it.poll_received(cx).is_ready());
@@ -239,7 +256,7 @@ impl Dormant for Relay {
 pub(crate) struct Side {
     names: Names,
     pub(crate) name: Name,
-    pub(crate) socket: TcpStream,
+    pub(crate) socket: LedSocket,
     reset: Reset,
     /// It has a [`Lead`](crate::Lead), or is taken.
     pub(crate) is_claimed: AtomicBool,
@@ -353,8 +370,9 @@ async fn outwards(
 }
 
 /// Waits until the program writes and has no room for what has come. Only a reset ends that, which drops those bytes, as the kernel's would (tcp(7)).
-async fn stuck(flow: &Flow, socket: &TcpStream) -> Option<()> {
-    socket.peek(&mut [0]).await.ok().filter(|bytes| *bytes > 0)?;
+async fn stuck(flow: &Flow, socket: &LedSocket) -> Option<()> {
+    let peek = || recv(socket, &mut [0], RecvFlags::PEEK | RecvFlags::DONTWAIT);
+    socket.until(Try::Read, peek).await.ok().filter(|(bytes, _)| *bytes > 0)?;
     while !flow.is_full.load(Ordering::Relaxed) {
         flow.filled.notified().await;
     }
@@ -373,7 +391,7 @@ async fn send_all(
             tokio::select! {
                 biased;
                 () = side.taking.taken(), if !side.reset.has_come() => Some(Ok(Read::End)),
-                read = socket.async_io(Interest::READABLE, || read(socket)) => Some(read),
+                read = socket.until(Try::Read, || read(socket)) => Some(read),
                 _ = sender.closed() => None,
             }
         };
@@ -401,10 +419,10 @@ async fn send_all(
                         Ok(error) => break error.into(),
                         Err(_) => return Ok(()),
                     },
-                    _ = socket.ready(Interest::ERROR) => break io::ErrorKind::BrokenPipe.into(),
+                    () = socket.failed() => break io::ErrorKind::BrokenPipe.into(),
                 }
             }
-            Err(error) => break error,
+            Err(errno) => break errno.into(),
         }
     };
     // What he has sent before is read before the reset.
@@ -420,12 +438,12 @@ enum Read {
 }
 
 /// Reads without waiting.
-fn read(socket: &TcpStream) -> io::Result<Read> {
+fn read(socket: &LedSocket) -> Result<Read, Errno> {
     if let Some(byte) = messages::receive_urgent(socket.as_fd())? {
         return Ok(Read::Urgent(byte));
     }
     let mut room = Room::take();
-    let count = socket.try_read(room.as_mut())?;
+    let (count, _) = recv(socket, room.as_mut(), RecvFlags::DONTWAIT)?;
     Ok(if count == 0 { Read::End } else { Read::Bytes(room.into_bytes(count)) })
 }
 
@@ -480,7 +498,7 @@ async fn write_all(flow: &Flow, side: &Side, mut bytes: &[u8]) -> io::Result<()>
             if !flow.is_full.swap(is_full, Ordering::Relaxed) && is_full {
                 flow.filled.notify_one();
             }
-            Ok(sent?)
+            sent
         };
         let count = tokio::select! {
             biased;
@@ -488,7 +506,7 @@ async fn write_all(flow: &Flow, side: &Side, mut bytes: &[u8]) -> io::Result<()>
                 side.taking.keep(bytes);
                 bytes.len()
             }
-            count = socket.async_io(Interest::WRITABLE, write) => count?,
+            count = socket.until(Try::Write, write) => count?,
         };
         bytes = &bytes[count..];
     }
@@ -496,8 +514,8 @@ async fn write_all(flow: &Flow, side: &Side, mut bytes: &[u8]) -> io::Result<()>
 }
 
 /// Makes the close of `socket` a reset: the other end learns that bytes may be missing.
-fn reset(socket: &TcpStream) {
-    let _ = socket.set_zero_linger();
+fn reset(socket: impl AsFd) {
+    let _ = sockopt::set_socket_linger(socket, Some(Duration::ZERO));
 }
 
 #[cfg(test)]

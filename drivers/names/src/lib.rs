@@ -23,6 +23,7 @@ mod datagrams;
 mod full;
 mod groups;
 mod lead;
+mod led_socket;
 mod outside;
 mod outside_datagrams;
 mod passing;
@@ -35,7 +36,9 @@ use bytes::Bytes;
 use dunix_guest_abi::network::{is_local, is_own};
 use dunix_ids::NodeId;
 use dunix_registry::{PortTable, Reservation, WatchedPorts};
-use dunix_transport::{Handler, Mesh, MeshError, MeshStream, PeerEvent, Responder, cause};
+use dunix_transport::{
+    Handler, Mesh, MeshError, MeshStream, PeerEvent, Responder, cause, dormant::Place, edges::Edges,
+};
 use dunix_wire::{
     Malformed, Topic,
     names::{Connection, Listening, NameCall, NameMessage, NameReply, NodePorts},
@@ -53,6 +56,7 @@ use std::{
 pub use taking::Lead;
 use tokio::{
     net::TcpListener,
+    runtime::Handle,
     task::{JoinHandle, JoinSet},
 };
 
@@ -101,6 +105,8 @@ struct Inner {
     /// The connections that are led, by the hashes of their names, which are much shorter.
     relayed: Mutex<BTreeMap<u64, Weak<lead::Side>>>,
     hasher: RandomState,
+    /// Has their sockets.
+    edges: Arc<Edges>,
     datagrams: datagrams::Datagrams,
     /// Ports that this node was ever granted.
     held: Mutex<BTreeSet<(Kind, u16)>>,
@@ -142,8 +148,10 @@ struct Led {
 
 impl Names {
     /// Starts to answer peers. The founder owns the table of `ports`, which it has from its [last life](Names::ports), or an empty one.
-    #[must_use]
-    pub fn start(mesh: Mesh, me: NodeId, ports: Ports) -> Names {
+    ///
+    /// # Errors
+    /// There are too many descriptors.
+    pub fn start(mesh: Mesh, me: NodeId, ports: Ports) -> io::Result<Names> {
         let names = Names(Arc::new(Inner {
             mesh: mesh.clone(),
             me,
@@ -151,6 +159,7 @@ impl Names {
             led: Mutex::default(),
             relayed: Mutex::default(),
             hasher: RandomState::new(),
+            edges: Edges::serve_at(Place::Runtime(Handle::current()))?,
             datagrams: datagrams::Datagrams::new(ports.datagrams),
             held: Mutex::default(),
             about_to_bind: Mutex::default(),
@@ -159,7 +168,7 @@ impl Names {
             stopping: tokio::sync::Mutex::default(),
         }));
         mesh.register(Topic::Names, Arc::new(names.clone()));
-        names
+        Ok(names)
     }
 
     /// Returns who has which port; only the founder knows that.

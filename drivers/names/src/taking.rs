@@ -15,8 +15,10 @@ use dunix_wire::{
     names::{Connection, Faces},
     processes::rehoming::FLUSHED_BYTES_MAX,
 };
+use socket2::{SockAddr, SockRef};
 use std::{
     future::poll_fn,
+    io,
     net::SocketAddr,
     os::fd::{AsFd, BorrowedFd},
     sync::{Arc, Mutex, atomic::Ordering},
@@ -45,8 +47,10 @@ impl Names {
             .into_iter()
             .flat_map(|node| ways.map(|(way, faces)| (node, way, faces)));
         let side = names.filter_map(|name| side_of(self, name)).find(|side| {
-            side.socket.local_addr().is_ok_and(|it| canonical(it) == own)
-                && side.socket.peer_addr().is_ok_and(|it| canonical(it) == peer)
+            let socket = SockRef::from(&side.socket);
+            let name = |it: io::Result<SockAddr>| it.ok()?.as_socket().map(canonical);
+            name(socket.local_addr()) == Some(own)
+                && name(socket.peer_addr()) == Some(peer)
                 && !side.has_urged.load(Ordering::Relaxed)
                 && !is_of_another_network(side.socket.as_fd())
         })?;

@@ -25,7 +25,7 @@ async fn start(segment: &Segment) -> (Vec<Runtime>, Vec<(Mesh, Names)>) {
         let config = config(&ca, number);
         let started = runtime.spawn(async move {
             let mesh = Mesh::start(config).await.expect("the mesh starts");
-            (mesh.clone(), Names::start(mesh, NodeId(number), Ports::default()))
+            (mesh.clone(), Names::start(mesh, NodeId(number), Ports::default()).expect("it starts"))
         });
         nodes.push(started.await.expect("no panic"));
     }

@@ -3,10 +3,10 @@
 //! A guest that waits for a page may hold a lock of the kernel meanwhile: a pipe's, when it reads into the page or writes it. So who
 //! brings pages must not be who [touches pipes](dunix_transport::pipe_thread), and neither may be who shows other nodes that this one lives.
 
-use crate::remote::watch_fd;
 use dunix_linux::capabilities::is_lent;
 use dunix_linux::{Errno, Result};
 use dunix_transport::cause;
+use dunix_transport::edges::register;
 use rustix::time::{
     Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create,
     timerfd_settime,
@@ -107,7 +107,7 @@ async fn set_timer(time: Duration) -> std::io::Result<()> {
         Timespec::try_from(time.max(Duration::from_nanos(1))).map_err(std::io::Error::other)?;
     let once = Itimerspec { it_interval: Timespec::default(), it_value: at };
     timerfd_settime(&timer, TimerfdTimerFlags::empty(), &once)?;
-    watch_fd(timer, Interest::READABLE)?.readable().await.map(drop)
+    register(timer, Interest::READABLE)?.readable().await.map(drop)
 }
 
 impl Drop for OwnThreads {

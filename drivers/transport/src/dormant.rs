@@ -21,12 +21,12 @@ pub trait Dormant: Sized + Send + 'static {
 
 /// Has it work on the caller's runtime whenever it has news, until it ends.
 pub fn spawn(dormant: impl Dormant) {
-    Bed::make(Place::Runtime(Handle::current()), dormant);
+    spawn_at(Place::Runtime(Handle::current()), dormant);
 }
 
-/// The same on a thread for pipes.
-pub fn spawn_on(thread: Spawner, dormant: impl Dormant) {
-    Bed::make(Place::Pipes(thread), dormant);
+/// The same at another place.
+pub fn spawn_at(place: Place, dormant: impl Dormant) {
+    Arc::new(Bed { place, state: Mutex::new(State::Asleep(dormant)) }).wake();
 }
 
 struct Bed<T> {
@@ -34,10 +34,21 @@ struct Bed<T> {
     state: Mutex<State<T>>,
 }
 
-/// Where it works.
-enum Place {
+/// Where tasks run.
+#[derive(Clone, Debug)]
+pub enum Place {
     Runtime(Handle),
+    /// A thread for pipes.
     Pipes(Spawner),
+}
+
+impl Place {
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        match self {
+            Place::Runtime(runtime) => drop(runtime.spawn(task)),
+            Place::Pipes(thread) => thread.spawn(task).detach(),
+        }
+    }
 }
 
 enum State<T> {
@@ -48,10 +59,6 @@ enum State<T> {
 }
 
 impl<T: Dormant> Bed<T> {
-    fn make(place: Place, dormant: T) {
-        Arc::new(Bed { place, state: Mutex::new(State::Asleep(dormant)) }).wake();
-    }
-
     async fn run(self: Arc<Self>, mut dormant: T) {
         let waker = Waker::from(self.clone());
         loop {
@@ -86,11 +93,7 @@ impl<T: Dormant> Wake for Bed<T> {
     fn wake(self: Arc<Self>) {
         let former = std::mem::replace(&mut *self.state(), State::Roused);
         if let State::Asleep(dormant) = former {
-            let task = self.clone().run(dormant);
-            match &self.place {
-                Place::Runtime(runtime) => drop(runtime.spawn(task)),
-                Place::Pipes(thread) => thread.spawn(task).detach(),
-            }
+            self.place.spawn(self.clone().run(dormant));
         }
     }
 }

@@ -25,6 +25,7 @@ mod connection;
 mod discovery;
 pub mod dormant;
 pub mod eager;
+pub mod edges;
 mod events;
 mod founder;
 mod framing;

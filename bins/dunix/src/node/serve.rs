@@ -227,7 +227,7 @@ async fn serve_node(start: Start) -> Result<End> {
             proc: None,
         },
     );
-    let names = Names::start(mesh.clone(), config.node, ports);
+    let names = Names::start(mesh.clone(), config.node, ports)?;
     let runtime = tokio::runtime::Handle::current();
     let volumes = Volumes::start(&mesh, config.node);
     let calls =

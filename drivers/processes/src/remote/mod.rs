@@ -71,7 +71,7 @@ pub(crate) use relays::drain::{Dismissal, Written};
 pub(crate) use relays::holder_sockets::HaltedRelays;
 pub(crate) use relays::lingering::linger_of;
 pub(crate) use relays::pipe_ends::CarriedEnd;
-pub(crate) use relays::pump::{Socket, watch as watch_fd};
+pub(crate) use relays::pump::Socket;
 pub(crate) use relays::relay::{Fixed, Relay, StandsFor};
 
 use crate::node::{Node, State};

@@ -563,7 +563,7 @@ mod tests {
             epoll::add(&set, &mirror.placeholder, EventData::new_u64(0), wanted).unwrap();
             let edges = |(serial, anew)| {
                 mirrors.set(NodeId(1), Readiness { object: 7, events: event, anew, serial });
-                crate::remote::home::watch::happenings(&set).len()
+                dunix_transport::edges::happenings(&set).len()
             };
             assert_eq!([(1, event), (2, 0), (4, event), (3, event)].map(edges), [1, 0, 1, 1]);
         }

@@ -17,7 +17,6 @@ use crate::remote::home::objects::file_of;
 use crate::remote::image::capture::{Capture, Unmovable};
 use crate::remote::image::offer::Offer;
 use crate::remote::image::rebuild::{Owner, Rebuilt};
-use crate::remote::relays::pump;
 use crate::remote::relays::rows;
 use crate::remote::{Mirror, Relay, RemoteFd, RemoteTable};
 use dunix_guest_abi::doorbell::REMOTE_FDS;
@@ -27,6 +26,7 @@ use dunix_linux::messages::DESCRIPTORS_MAX;
 use dunix_linux::socket_options::refuse_descriptors;
 use dunix_linux::waiting_call::drop_briefly;
 use dunix_linux::{Errno, Result};
+use dunix_transport::edges::register;
 use dunix_wire::processes::DescriptorImage;
 use dunix_wire::processes::image::DescriptorKind;
 use litemap::LiteMap;
@@ -190,7 +190,7 @@ impl Node {
         let inode = fstat(&token)?.st_ino;
         let watched = {
             let _runtime = self.runtime.enter();
-            pump::watch(watched, Interest::READABLE).map_err(|_| Errno::NFILE)?
+            register(watched, Interest::READABLE).map_err(|_| Errno::NFILE)?
         };
         {
             let mut underway = lock(&self.passing.underway);

@@ -14,7 +14,6 @@ use crate::remote::rehoming::Gate;
 use crate::remote::relays::connections::{Connected, Connections};
 use crate::remote::relays::home_sockets::Carriers;
 use crate::remote::relays::pipe_ends::{Carried, CarriedEnd};
-use crate::remote::relays::pump::Edges;
 use crate::remote::relays::relay::Relay;
 use crate::remote::relays::succession::Heirs;
 use crate::threads::no_thread;
@@ -22,6 +21,7 @@ use dunix_ids::{NodeId, ObjectId};
 use dunix_linux::waiting_call::briefly;
 use dunix_linux::{Errno, Result, kcmp};
 use dunix_transport::pipe_thread::PipeThread;
+use dunix_transport::{dormant::Place, edges::Edges};
 use dunix_wire::processes::image::RemoteKind;
 use dunix_wire::processes::rehoming::Successor;
 use rustix::fs::{AtFlags, Mode, OFlags, StatxFlags, fcntl_getfl, makedev, open, statx};
@@ -152,7 +152,8 @@ impl Homes {
         let (kept, heirs, carriers, connections, rehoming, looks) = Default::default();
         let pumps = PipeThread::start("relays").map_err(no_thread)?;
         let pipe_calls = PipeThread::start("pipe calls").map_err(no_thread)?;
-        let (watches, edges) = (Watches::new()?, Edges::serve_on(pumps.spawner().clone())?);
+        let (watches, edges) =
+            (Watches::new()?, Edges::serve_at(Place::Pipes(pumps.spawner().clone()))?);
         Ok(Homes {
             kept,
             watches,

@@ -5,10 +5,10 @@
 use super::objects::{Object, Purpose};
 use super::sockets::is_unix;
 use super::watch::ready_now;
-use crate::remote::relays::pump::watch;
 use dunix_linux::waiting_call::{Thread, WaitingCall};
 use dunix_linux::{Errno, Result};
 use dunix_transport::FOREVER;
+use dunix_transport::edges::register;
 use dunix_wire::processes::image::RemoteKind;
 use rustix::event::PollFlags;
 use rustix::fs::{OFlags, fcntl_getfl};
@@ -35,7 +35,7 @@ pub(crate) const WRITE_AGAIN_AFTER: Duration = Duration::from_millis(250);
 
 /// Registers a copy of a descriptor with the runtime, which knows nothing yet of that.
 pub(crate) fn watch_copy(fd: impl AsFd, interest: Interest) -> Result<AsyncFd<OwnedFd>> {
-    watch(rustix::io::fcntl_dupfd_cloexec(fd, 0)?, interest).map_err(|_| Errno::IO)
+    register(rustix::io::fcntl_dupfd_cloexec(fd, 0)?, interest).map_err(|_| Errno::IO)
 }
 
 /// The same after a hang-up: the runtime takes one to be for ever, but a pipe gets new ends, and a terminal is opened again.

@@ -14,25 +14,22 @@ use super::execute::TEE;
 use super::objects::{Object, Purpose};
 use crate::node::{Node, lock};
 use crate::remote::Homes;
-use crate::remote::relays::pump;
 use dunix_ids::NodeId;
 use dunix_linux::{Errno, Result};
+use dunix_transport::edges::follow;
 use dunix_wire::processes::image::RemoteKind;
 use dunix_wire::processes::{CallArguments, ProcessesMessage, Readiness};
-use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
+use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::net::{SendFlags, send};
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::{Arc, Mutex, Weak};
-use tokio::io::Interest;
 
 /// Most objects that are looked at after one call; changes of others come as messages.
 const LOOKED_AT_MAX: usize = 256;
 /// Who has not looked again after so many edges is told of no more: a writer could make them faster than a link carries them.
 const EDGES_MAX: u32 = 1024;
-/// Events taken from the epoll set at a time.
-const EVENTS_AT_ONCE: usize = 64;
 
 pub(crate) const IN: u16 = 0x1;
 pub(crate) const OUT: u16 = 0x4;
@@ -350,30 +347,6 @@ pub(crate) fn tell_readiness(node: &Arc<Node>) -> Result<()> {
     Ok(())
 }
 
-/// Hands on what happens in an epoll set whose members are edge-triggered or one-shot, until `heed` says `None`.
-pub(crate) async fn follow(set: OwnedFd, mut heed: impl FnMut(&[u64]) -> Option<()>) {
-    let Ok(set) = pump::watch(set, Interest::READABLE) else { return };
-    loop {
-        // To wait for what is ready lets no other task run.
-        tokio::task::coop::consume_budget().await;
-        let Ok(mut ready) = set.readable().await else { return };
-        let members = happenings(set.get_ref());
-        if members.len() < EVENTS_AT_ONCE {
-            ready.clear_ready();
-        }
-        if heed(&members).is_none() {
-            return;
-        }
-    }
-}
-
-pub(crate) fn happenings(set: &OwnedFd) -> Vec<u64> {
-    let mut events: Vec<Event> = Vec::with_capacity(EVENTS_AT_ONCE);
-    let now = Timespec { tv_sec: 0, tv_nsec: 0 };
-    let _ = epoll::wait(set, rustix::buffer::spare_capacity(&mut events), Some(&now));
-    events.iter().map(|event| event.data.u64()).collect()
-}
-
 /// `None` if the node is no more.
 fn tell_all(node: &Weak<Node>, serials: &[u64]) -> Option<()> {
     let node = node.upgrade()?;
@@ -388,6 +361,7 @@ fn tell_all(node: &Weak<Node>, serials: &[u64]) -> Option<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use dunix_transport::edges::happenings;
 
     const HUP: u16 = 16;
 

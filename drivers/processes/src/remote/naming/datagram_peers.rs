@@ -12,13 +12,13 @@ use crate::node::{Node, lock};
 use crate::remote::home::execute::failed;
 use crate::remote::home::waiting::until_cancelled;
 use crate::remote::home::watch::ready_now;
-use crate::remote::relays::pump::watch;
 use dunix_guest_abi::doorbell::CONNECTED_ITSELF;
 use dunix_ids::{NodeId, ObjectId};
 use dunix_linux::messages::{self, Message};
 use dunix_linux::sock_diag::SocketDiag;
 use dunix_linux::{Errno, Result, place};
 use dunix_transport::FOREVER;
+use dunix_transport::edges::register;
 use dunix_wire::processes::image::DATAGRAM_BYTES_MAX;
 use dunix_wire::processes::{
     CallArguments, CallExtra, CallOutcome, CallerJob, ConnectWish, ProcessesCall, ProcessesMessage,
@@ -180,7 +180,7 @@ impl Node {
     async fn forward(self: &Arc<Node>, stand_in: &StandIn, client: u64, way: &mut Way) {
         let own = fcntl_dupfd_cloexec(&stand_in.socket, 0).and_then(|own| {
             let number = fstat(&own)?.st_ino;
-            let queue = watch(own, Interest::READABLE).map_err(|_| Errno::NFILE)?;
+            let queue = register(own, Interest::READABLE).map_err(|_| Errno::NFILE)?;
             Ok((number, queue))
         });
         let Ok((own, queue)) = own else { return };

@@ -6,7 +6,6 @@
 //! It begins so. What waits for it meanwhile is in the socket, the stream, or a [mailbox](super::super::mailbox).
 
 use super::Socket;
-use super::edges::Watched;
 use super::local::End;
 use super::sockets::{Extras, Parts, Then, run_pumps, watch};
 use crate::remote::home::credentials::{Author, Writer};
@@ -15,6 +14,7 @@ use crate::remote::relays::relay::{Course, Orders, Relay};
 use dunix_ids::Pid;
 use dunix_transport::MeshStream;
 use dunix_transport::dormant::{self, Dormant};
+use dunix_transport::edges::Watched;
 use rustix::net::{AddressFamily, sockopt};
 use std::sync::Arc;
 use std::task::{Context, Poll};

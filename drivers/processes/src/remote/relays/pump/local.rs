@@ -10,11 +10,10 @@ use crate::remote::relays::relay::{Course, Relay};
 use bytes::Bytes;
 use dunix_linux::messages::{self, Along, Apart};
 use dunix_linux::{Errno, Result};
-use dunix_transport::{Taker, room::Room};
+use dunix_transport::{Taker, edges::register, room::Room};
 use dunix_wire::processes::BorneKind;
 use rustix::event::PollFlags;
 use rustix::net::{RecvFlags, SendFlags, Shutdown};
-use std::borrow::Borrow;
 use std::future::poll_fn;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
 use std::sync::Arc;
@@ -35,15 +34,6 @@ pub(super) enum End {
     Socket,
     /// The same of unix(7): descriptors come with its bytes.
     UnixSocket,
-}
-
-/// Registers a descriptor with the runtime.
-#[expect(deprecated, reason = "sound for an OwnedFd; the successor is an unsafe function")]
-pub(crate) fn watch<F: AsRawFd + Borrow<OwnedFd>>(
-    fd: F,
-    interest: Interest,
-) -> std::io::Result<AsyncFd<F>> {
-    AsyncFd::with_interest(fd, interest)
 }
 
 /// How many bytes wait to be read.
@@ -106,7 +96,7 @@ impl Local {
         end: End,
         interest: Interest,
     ) -> std::io::Result<Local> {
-        let fd = Arc::new(watch(fd.into(), interest)?);
+        let fd = Arc::new(register(fd.into(), interest)?);
         Ok(Local { fd, end, hands: None, relay: None, writing: None })
     }
 
@@ -291,7 +281,7 @@ impl Local {
 
     /// Waits until a socket [has hung up](has_hung_up), by a watch of its own: writes wait for the same events.
     pub(super) async fn hung_up(&self) -> std::io::Result<()> {
-        let own = watch(self.fd.get_ref().try_clone()?, Interest::WRITABLE)?;
+        let own = register(self.fd.get_ref().try_clone()?, Interest::WRITABLE)?;
         while !has_hung_up(self.fd()) {
             own.writable().await?.clear_ready();
         }

@@ -10,7 +10,6 @@
 //!
 //! An idle pump has no task, and the two of an idle socket are [one record](folded). A future is as large as its largest state: so what is seldom waited for is boxed.
 
-mod edges;
 mod folded;
 mod local;
 mod pair;
@@ -41,8 +40,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::timeout;
 
-pub(crate) use edges::Edges;
-pub(crate) use local::watch;
 pub(crate) use pipe_end::{PIPE_BYTES, USUAL_PIPE_BYTES};
 pub(crate) use pipes::{receive_into, send_pipe};
 pub(super) use {folded::relay_socket, sockets::Ending};

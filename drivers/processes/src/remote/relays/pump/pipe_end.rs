@@ -1,11 +1,11 @@
 //! A pump's end of a pipe, a description of our own with `O_NONBLOCK`: reading and writing it, and widening the pipe.
 
-use super::edges::{Edges, Watched};
 use super::local::{Taken, held};
 use super::writes;
 use crate::remote::home::watch::is_broken;
 use bytes::Bytes;
 use dunix_linux::{Errno, Result};
+use dunix_transport::edges::{Edges, Watched};
 use dunix_transport::room::Room;
 use dunix_wire::frame::STREAM_CHUNK_BYTES_MAX;
 use rustix::event::epoll::EventFlags;
@@ -134,7 +134,7 @@ impl PipeEnd {
 mod tests {
     use super::*;
     use crate::remote::home::objects::reopen;
-    use dunix_transport::pipe_thread::PipeThread;
+    use dunix_transport::{dormant::Place, pipe_thread::PipeThread};
     use rustix::fs::OFlags;
     use rustix::pipe::{PipeFlags, pipe_with};
     use std::os::fd::AsFd;
@@ -147,7 +147,7 @@ mod tests {
     #[tokio::test]
     async fn a_writer_that_has_waited_for_room_hears_that_its_reader_leaves() {
         let thread = PipeThread::start("relays").unwrap();
-        let edges = Edges::serve_on(thread.spawner().clone()).unwrap();
+        let edges = Edges::serve_at(Place::Pipes(thread.spawner().clone())).unwrap();
         let (read, write) = pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK).unwrap();
         while rustix::io::write(&write, &[0; PIPE_BUF]).is_ok() {}
         let mut end = PipeEnd::new(&edges, write.into(), EventFlags::empty()).unwrap();
@@ -166,7 +166,7 @@ mod tests {
     #[tokio::test]
     async fn a_reader_sleeps_again_when_a_pipe_that_had_hung_up_has_a_new_writer() {
         let thread = PipeThread::start("relays").unwrap();
-        let edges = Edges::serve_on(thread.spawner().clone()).unwrap();
+        let edges = Edges::serve_at(Place::Pipes(thread.spawner().clone())).unwrap();
         let read = Arc::new(pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK).unwrap().0);
         // Twice, as a relay that is redirected.
         for _ in 0..2 {

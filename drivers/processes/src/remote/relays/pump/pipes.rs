@@ -1,11 +1,12 @@
 //! The two pumps of a pipe. They are [`Dormant`] while nothing flows, and run on the thread of their [`Edges`].
 
 use super::pipe_end::PipeEnd;
-use super::{Edges, Sending, Sent, Source, send_from};
+use super::{Sending, Sent, Source, send_from};
 use crate::remote::relays::relay::{Orders, Relay};
 use bytes::Buf;
 use dunix_streams::Gathering;
 use dunix_transport::dormant::{self, Dormant};
+use dunix_transport::edges::Edges;
 use dunix_transport::{StreamEnd, StreamReceiver, StreamSender};
 use dunix_wire::processes::relay::Redirection;
 use rustix::event::epoll::EventFlags;
@@ -30,7 +31,7 @@ pub(crate) fn send_pipe(
         return ended(None, orders, relay);
     };
     let sending = Sending { source: Source::Pipe(local, Gathering::default(), None), stream };
-    dormant::spawn_on(edges.thread.clone(), Outflow { sending, answer, orders, relay, ended });
+    dormant::spawn_at(edges.place().clone(), Outflow { sending, answer, orders, relay, ended });
 }
 
 /// Begins to carry a stream's bytes into a pipe, until either side has `ended`.
@@ -42,7 +43,7 @@ pub(crate) fn receive_into(
 ) {
     let Ok(local) = PipeEnd::new(edges, pipe, EventFlags::empty()) else { return ended() };
     stream.admit();
-    dormant::spawn_on(edges.thread.clone(), Inflow { local, stream, ended });
+    dormant::spawn_at(edges.place().clone(), Inflow { local, stream, ended });
 }
 
 struct Outflow<F> {
@@ -137,7 +138,7 @@ mod tests {
     use crate::remote::relays::relay::StandsFor;
     use dunix_ids::NodeId;
     use dunix_transport::MeshStream;
-    use dunix_transport::pipe_thread::PipeThread;
+    use dunix_transport::{dormant::Place, pipe_thread::PipeThread};
     use dunix_wire::Topic;
     use rustix::pipe::{PipeFlags, pipe_with};
     use std::time::Duration;
@@ -154,7 +155,7 @@ mod tests {
         let (relay, orders) = Relay::new((0, 0), None, StandsFor::Itself);
         let (relay, (lasts, ended)) = (Arc::new(relay), oneshot::channel());
         let stream = (near.split().0, None);
-        let edges = Edges::serve_on(thread.spawner().clone()).unwrap();
+        let edges = Edges::serve_at(Place::Pipes(thread.spawner().clone())).unwrap();
         send_pipe(&edges, source.into(), stream, orders, relay.clone(), move |_, _, _| drop(lasts));
         receive_into(&edges, sink.into(), far.split().1, || {});
         ([read, write], relay, ended)

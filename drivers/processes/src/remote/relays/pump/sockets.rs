@@ -2,7 +2,6 @@
 //!
 //! The relay ends with the inward one, which then waits for the other. So a relay of which one direction has ended keeps its task.
 
-use super::edges::Watched;
 use super::local::{End, Local, READABLE};
 use super::pair::until_idle;
 use super::{
@@ -15,6 +14,7 @@ use crate::remote::relays::ancillary::{Bearer, Borne, Side};
 use crate::remote::relays::relay::{Course, Orders, Relay};
 use bytes::Bytes;
 use dunix_transport::dormant::Dormant;
+use dunix_transport::edges::Watched;
 use dunix_transport::{StreamReceiver, StreamSender};
 use rustix::event::epoll::EventFlags;
 use rustix::net::{SendFlags, Shutdown, sockopt};
