@@ -107,11 +107,13 @@ fn doors() -> io::Result<Vec<OwnedFd>> {
 ///
 /// It also maps anew what takes 16 MiB, as the buffer of each reader of FUSE does, of which little is ever touched. Left alone it takes those from its heaps
 /// when the first is freed, clears all of them and keeps them. Smaller things are treated as they would be then (mallopt(3)).
+/// Threads keep only small blocks for themselves: each one that is kept parts what is free around it.
 fn tunables() -> String {
     use dunix_linux::heap::{ARENAS_MAX, KEPT_BYTES};
     format!(
         "glibc.cpu.x86_rep_movsb_threshold=100000000:glibc.malloc.mmap_threshold=0x1000000:\
-         glibc.malloc.trim_threshold={KEPT_BYTES}:glibc.malloc.arena_max={ARENAS_MAX}"
+         glibc.malloc.trim_threshold={KEPT_BYTES}:glibc.malloc.arena_max={ARENAS_MAX}:\
+         glibc.malloc.tcache_max=256"
     )
 }
 

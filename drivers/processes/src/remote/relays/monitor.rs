@@ -1,29 +1,34 @@
-//! A value whose changes can be waited for. It adds 40 bytes to who has it; a channel of the runtime takes 350 to 1,300, and each of
+//! A value whose changes can be waited for. It adds 16 bytes to who has it; a channel of the runtime takes 350 to 1,300, and each of
 //! thousands of idle relays would have two.
 
 use crate::node::lock;
-use std::sync::Mutex;
-use tokio::sync::Notify;
+use std::sync::{Arc, Mutex, MutexGuard};
+use tokio::sync::{Notify, futures::OwnedNotified};
 
 #[derive(Debug)]
-pub(super) struct Monitor<T> {
-    value: Mutex<T>,
-    changed: Notify,
+pub(super) struct Monitor<T>(Mutex<State<T>>);
+
+#[derive(Debug)]
+struct State<T> {
+    value: T,
+    /// Told of the next change, if somebody waits for that.
+    changed: Option<Arc<Notify>>,
 }
 
 impl<T> Monitor<T> {
     pub(super) fn new(value: T) -> Monitor<T> {
-        Monitor { value: Mutex::new(value), changed: Notify::new() }
+        Monitor(Mutex::new(State { value, changed: None }))
     }
 
     pub(super) fn look<R>(&self, look: impl FnOnce(&T) -> R) -> R {
-        look(&lock(&self.value))
+        look(&lock(&self.0).value)
     }
 
     /// Changes it, and has all who wait look again.
     pub(super) fn change<R>(&self, change: impl FnOnce(&mut T) -> R) -> R {
-        let result = change(&mut lock(&self.value));
-        self.changed.notify_waiters();
+        let mut state = lock(&self.0);
+        let result = change(&mut state.value);
+        tell(state);
         result
     }
 
@@ -35,24 +40,33 @@ impl<T> Monitor<T> {
     /// Waits until `attempt` succeeds, which may change it only then. Given up, it has changed nothing.
     pub(super) async fn until<R>(&self, mut attempt: impl FnMut(&mut T) -> Option<R>) -> R {
         loop {
-            // It hears of all changes from here on, though it is not polled yet.
-            let changed = self.changed.notified();
-            if let Some(result) = self.try_change(&mut attempt) {
-                return result;
+            match self.try_change(&mut attempt) {
+                Ok(result) => return result,
+                Err(changed) => changed.await,
             }
-            changed.await;
         }
     }
 
-    fn try_change<R>(&self, attempt: impl FnOnce(&mut T) -> Option<R>) -> Option<R> {
-        let result = attempt(&mut lock(&self.value))?;
-        self.changed.notify_waiters();
-        Some(result)
+    /// The error hears of the next change, though it is not polled yet.
+    fn try_change<R>(&self, attempt: impl FnOnce(&mut T) -> Option<R>) -> Result<R, OwnedNotified> {
+        let mut state = lock(&self.0);
+        let Some(result) = attempt(&mut state.value) else {
+            return Err(state.changed.get_or_insert_default().clone().notified_owned());
+        };
+        tell(state);
+        Ok(result)
     }
 }
 
 impl<T: Copy> Monitor<T> {
     pub(super) fn get(&self) -> T {
-        *lock(&self.value)
+        lock(&self.0).value
     }
+}
+
+/// Wakes who waits, without the lock.
+fn tell<T>(mut state: MutexGuard<'_, State<T>>) {
+    let changed = state.changed.take();
+    drop(state);
+    changed.iter().for_each(|it| it.notify_waiters());
 }
