@@ -523,6 +523,6 @@ mod tests {
     #[test]
     fn an_idle_connection_is_small() {
         let bytes = size_of::<super::Relay>() + size_of::<super::Side>();
-        assert!(bytes <= 176, "{bytes} bytes");
+        assert!(bytes <= 160, "{bytes} bytes");
     }
 }

@@ -89,3 +89,57 @@ impl AsFd for LedSocket {
         self.watched.fd().as_fd()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dunix_transport::dormant::Place;
+    use rustix::net::sockopt::set_socket_linger;
+    use std::{
+        io::Write,
+        net::{TcpListener, TcpStream},
+        pin::pin,
+        time::Duration,
+    };
+    use tokio::{runtime::Handle, time::timeout};
+
+    fn pair() -> (LedSocket, TcpStream) {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let own = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        own.set_nonblocking(true).unwrap();
+        let edges = Edges::serve_at(Place::Runtime(Handle::current())).unwrap();
+        (LedSocket::new(&edges, Arc::new(own.into())).unwrap(), listener.accept().unwrap().0)
+    }
+
+    /// Waits as a relay does; `then` is done when it has had to.
+    async fn drive<F: Future>(socket: &LedSocket, wait: F, then: impl FnOnce()) -> F::Output {
+        let (mut wait, mut then) = (pin!(wait), Some(then));
+        let driven = poll_fn(|cx| {
+            loop {
+                match wait.as_mut().poll(cx) {
+                    Poll::Pending if socket.look(cx) => {}
+                    Poll::Pending => {
+                        then.take().into_iter().for_each(|then| then());
+                        break Poll::Pending;
+                    }
+                    ready => break ready,
+                }
+            }
+        });
+        let output = timeout(Duration::from_secs(10), driven).await.expect("it is woken");
+        assert!(then.is_none(), "it has not waited");
+        output
+    }
+
+    #[tokio::test]
+    async fn each_arrival_and_a_reset_end_a_wait() {
+        let (socket, mut peer) = pair();
+        for _ in 0..3 {
+            let read = socket.until(Try::Read, || rustix::io::read(&socket, &mut [0; 9]));
+            assert_eq!(drive(&socket, read, || peer.write_all(b"ab").unwrap()).await, Ok(2));
+        }
+        set_socket_linger(&peer, Some(Duration::ZERO)).unwrap();
+        drive(&socket, socket.failed(), || drop(peer)).await;
+        assert_eq!(rustix::io::read(&socket, &mut [0]), Err(Errno::CONNRESET));
+    }
+}

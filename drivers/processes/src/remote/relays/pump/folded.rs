@@ -96,6 +96,6 @@ mod tests {
     #[test]
     fn a_side_of_an_idle_connection_is_small() {
         let bytes = size_of::<Folded<()>>() + size_of::<Relay>();
-        assert!(bytes <= 248, "{bytes} bytes");
+        assert!(bytes <= 232, "{bytes} bytes");
     }
 }
