@@ -2,13 +2,14 @@
 //!
 //! ```text
 //! dunix-bench-peer serve tcp|tls                      prints PORT and, for tls, the certificate
-//! dunix-bench-peer send|relay|copy tcp|tls ADDRESS PORT BYTES [CERTIFICATE]
+//! dunix-bench-peer send|relay|copy|keep tcp|tls ADDRESS PORT BYTES [CERTIFICATE]
 //! ```
 //!
 //! Both print `seconds CPU-seconds` at the end. Blocking threads and writes of 64 KiB: the least that
 //! any design can cost. With `relay` writer and reader have a pipe each, and a thread on each side does nothing but carry its
 //! bytes (without TLS by splice(2), which `io::copy` uses): the least that a pipe between two machines can cost.
 //! With `copy` the receiving one does not splice, as one must not that keeps small writes whole (decision 0029).
+//! With `keep` there are no pipes, and the bytes stay in fresh memory, which a second thread touches ahead: the least that a move of as much can cost.
 //! The interface of a link-local address is the one that has one.
 
 use anyhow::{Context, Result, anyhow, bail};
@@ -23,7 +24,7 @@ use std::{
     io::{self, BufReader, BufWriter, PipeReader, PipeWriter, Read, Write},
     net::{Ipv6Addr, SocketAddrV6, TcpListener, TcpStream},
     os::fd::AsFd,
-    sync::Arc,
+    sync::{Arc, mpsc},
     thread,
     time::Instant,
 };
@@ -33,6 +34,10 @@ const CHUNK_BYTES: usize = 64 << 10;
 const PIPE_BYTES: usize = 1 << 20;
 /// What a relay that encrypts carries at a time.
 const RELAYED_BYTES: usize = 256 << 10;
+/// What is kept is touched in such blocks, so many ahead at most.
+const BLOCK_BYTES: usize = 1 << 20;
+const BLOCKS_AHEAD: usize = 8;
+const PAGE_BYTES: usize = 4096;
 /// The name in the certificate, which is made for one run.
 const NAME: &str = "peer";
 /// Clock ticks a second in /proc (proc(5), `sysconf(_SC_CLK_TCK)`): 100 on every Linux.
@@ -44,14 +49,14 @@ fn main() -> Result<()> {
     match *arguments {
         ["serve", "tcp"] => serve(None),
         ["serve", "tls"] => serve(Some(&certificate()?)),
-        [how @ ("send" | "relay" | "copy"), "tcp", address, port, bytes] => {
+        [how @ ("send" | "relay" | "copy" | "keep"), "tcp", address, port, bytes] => {
             send((address, port), bytes, None, Way::named(how))
         }
-        [how @ ("send" | "relay" | "copy"), "tls", address, port, bytes, certificate] => {
+        [how @ ("send" | "relay" | "copy" | "keep"), "tls", address, port, bytes, certificate] => {
             send((address, port), bytes, Some(certificate), Way::named(how))
         }
         _ => bail!(
-            "usage: serve tcp|tls, or send|relay|copy tcp|tls ADDRESS PORT BYTES [CERTIFICATE]"
+            "usage: serve tcp|tls, or send|relay|copy|keep tcp|tls ADDRESS PORT BYTES [CERTIFICATE]"
         ),
     }
 }
@@ -62,6 +67,7 @@ enum Way {
     Straight,
     Relayed,
     Copied,
+    Kept,
 }
 
 impl Way {
@@ -69,6 +75,7 @@ impl Way {
         match command {
             "relay" => Way::Relayed,
             "copy" => Way::Copied,
+            "keep" => Way::Kept,
             _ => Way::Straight,
         }
     }
@@ -143,7 +150,7 @@ fn send(
 fn pour(mut stream: impl Read + Write, bytes: u64, way: Way) -> Result<()> {
     stream.write_all(&bytes.to_le_bytes())?;
     stream.write_all(&[way as u8])?;
-    if way != Way::Straight {
+    if matches!(way, Way::Relayed | Way::Copied) {
         let (from, to) = pipe()?;
         let writer = thread::spawn(move || write_zeros(to, bytes));
         io::copy(&mut BufReader::with_capacity(RELAYED_BYTES, from), &mut stream)?;
@@ -160,7 +167,10 @@ fn swallow(mut stream: impl Read + Write) -> Result<()> {
     stream.read_exact(&mut announced)?;
     let [bytes @ .., way] = announced;
     let bytes = u64::from_le_bytes(bytes);
-    if way != Way::Straight as u8 {
+    if way == Way::Kept as u8 {
+        // To give it back is no part of a move.
+        std::mem::forget(keep_all(&mut stream, bytes)?);
+    } else if way != Way::Straight as u8 {
         let (from, to) = pipe()?;
         let reader = thread::spawn(move || read_all(from, bytes));
         let mut to = BufWriter::with_capacity(RELAYED_BYTES, to);
@@ -206,6 +216,22 @@ fn read_all(mut from: impl Read, mut left: u64) -> Result<()> {
         left = left.saturating_sub(length as u64);
     }
     Ok(())
+}
+
+fn keep_all(mut from: impl Read, bytes: u64) -> Result<Vec<Vec<u8>>> {
+    let bytes = usize::try_from(bytes)?;
+    let (touched, fresh) = mpsc::sync_channel(BLOCKS_AHEAD);
+    let lengths = (0..bytes).step_by(BLOCK_BYTES).map(move |at| BLOCK_BYTES.min(bytes - at));
+    thread::spawn(move || lengths.map(touch).try_for_each(|block| touched.send(block)));
+    let fill = |mut block: Vec<u8>| from.read_exact(&mut block).map(|()| block);
+    Ok(fresh.into_iter().map(fill).collect::<io::Result<_>>()?)
+}
+
+/// Memory whose pages the kernel has given.
+fn touch(bytes: usize) -> Vec<u8> {
+    let mut block = vec![0; bytes];
+    block.iter_mut().step_by(PAGE_BYTES).for_each(|byte| *byte = 1);
+    block
 }
 
 fn report(start: Instant) -> Result<()> {

@@ -188,11 +188,11 @@ pub(super) fn measure(binaries: &Path, scratch: &Scratch) -> Result<Vec<Ratio>> 
         costs.print();
         all.push(costs);
     }
-    let eager = eager(&fabric, &Peers::find(binaries, &fabric)?, &busy)?;
+    let [eager, bare] = eager(&fabric, &Peers::find(binaries, &fabric)?, &busy)?;
     let (wake_up, copy) = (wake_up()?, copy()?);
     println!("{wake_up}\n{copy}");
     let mut ratios = ratios(&all, &wake_up, &copy)?;
-    ratios.push(eager.at_least(EAGER_MIN));
+    ratios.extend([eager.at_least(EAGER_MIN), bare]);
     ratios.push(afterwards(&fabric, &passing)?.at_least(AFTERWARDS_MIN));
     Ok(ratios)
 }
@@ -205,11 +205,12 @@ fn available_kib() -> Result<u64> {
     Ok(word.context("/proc/meminfo does not say what is available")?.parse()?)
 }
 
-/// Moves whose memory all goes first, by turns with the same bytes over TCP with TLS.
-fn eager(fabric: &Fabric, peers: &Peers, busy: &str) -> Result<Ratio> {
+/// Moves whose memory all goes first, by turns with the same bytes over TCP with TLS; and the least that such a move costs.
+fn eager(fabric: &Fabric, peers: &Peers, busy: &str) -> Result<[Ratio; 2]> {
     let guest = Guest::start(fabric, &[busy, &(BYTES >> 20).to_string()])?;
     let mut moved = Series::new(" 1 GB that goes before the process runs", "GiB/s");
     let mut tls = Series::new(" TCP with TLS", "GiB/s");
+    let mut kept = Series::new(" the same into fresh memory", "GiB/s");
     let gibibytes = BYTES as f64 / MEBIBYTE / 1024.0;
     for number in 0..LARGE_MOVES {
         let to = if number % 2 == 0 { "n2" } else { "n1" };
@@ -218,11 +219,15 @@ fn eager(fabric: &Fabric, peers: &Peers, busy: &str) -> Result<Ratio> {
         if number > 0 {
             moved.push(gibibytes / (micros / 1e6));
             tls.push(gibibytes / peers.run("tls")?.seconds);
+            kept.push(gibibytes / peers.keep("tls")?.seconds);
         }
     }
     guest.finish()?;
-    println!("{moved}\n{tls}");
-    Ok(Ratio::new("GiB/s of a move that sends all first / TCP with TLS", &moved, &tls))
+    println!("{moved}\n{tls}\n{kept}");
+    Ok([
+        Ratio::new("GiB/s of a move that sends all first / TCP with TLS", &moved, &tls),
+        Ratio::new("GiB/s of bare TCP with TLS into fresh memory / TCP with TLS", &kept, &tls),
+    ])
 }
 
 /// The speed of processes that have gone to the other node and come back, beside what two differ by that have both stayed.

@@ -76,6 +76,11 @@ impl Peers {
         self.send("copy", kind)
     }
 
+    /// Sends as much into fresh memory.
+    pub(super) fn keep(&self, kind: &str) -> Result<Run> {
+        self.send("keep", kind)
+    }
+
     fn send(&self, how: &str, kind: &str) -> Result<Run> {
         let [from, to] = [self.from, self.to].map(|pid| within(pid, &self.program));
         let address = self.address.split('%').next().unwrap_or_default();
