@@ -136,6 +136,13 @@ fn waits_end_as_signal7_says() {
 }
 
 #[test]
+fn a_signal_without_room_is_a_fault() {
+    if let Some(program) = checker("cramped") {
+        assert_eq!(same(&[&program]).matches("signal 11").count(), 6);
+    }
+}
+
+#[test]
 fn nothing_is_lost_in_a_storm_of_signals() {
     if let Some(program) = checker("storm") {
         assert!(same(&[&program]).ends_with("alarms ok\n"));

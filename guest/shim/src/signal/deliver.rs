@@ -19,17 +19,20 @@ pub(crate) fn to_guest(thread: &Thread, context: &mut Context, info: &SigInfo) {
     let number = info.signal.unsigned_abs();
     context.regs.rip = rewrite::shown(context.regs.rip);
     if is_forced(info) && veil::of(thread).has(number) {
-        return by_default(context, info);
+        return by_default(thread, context, info);
     }
     overrun::note_signal(thread, info);
     let action = take_action(thread, number);
     match action.handler {
-        host::SIG_DFL => by_default(context, info),
-        host::SIG_IGN if is_forced(info) => by_default(context, info),
+        host::SIG_DFL => by_default(thread, context, info),
+        host::SIG_IGN if is_forced(info) => by_default(thread, context, info),
         host::SIG_IGN => {}
         _ => {
+            let (saved_mask, veiled) = (thread.saved_mask.get(), veil::of(thread));
             let handler = describe(thread, context, &action, number);
             if frame::enter_handler(context, info, &handler).is_err() {
+                thread.saved_mask.set(saved_mask);
+                veil::set(thread, veiled);
                 overflow(thread, context, number);
             } else if handler.stack.is_some_and(|s| s.flags & SS_AUTODISARM != 0) {
                 thread.altstack.set(AltStack::NONE);
@@ -67,7 +70,7 @@ fn describe(thread: &Thread, context: &Context, action: &Action, number: u32) ->
 }
 
 /// Only signals that the shim always catches come here without a handler of the guest's.
-fn by_default(context: &mut Context, info: &SigInfo) {
+fn by_default(thread: &Thread, context: &mut Context, info: &SigInfo) {
     let number = info.signal.unsigned_abs();
     if signal::default_action(number) == signal::Default::Ignore {
         return;
@@ -76,12 +79,18 @@ fn by_default(context: &mut Context, info: &SigInfo) {
     let plain =
         host::KernelAction { handler: host::SIG_DFL, flags: 0, restorer: 0, mask: SigSet::EMPTY };
     let _ = host::set_action(number, &plain);
-    // A fault happens again by itself; anything else is sent again. Both meet the default action
-    // as soon as this handler returns.
-    if !is_fault(info) {
-        context.mask = context.mask.without(SigSet::EMPTY.with(number));
-        let _ = send_thread(info);
+    // An instruction's fault happens again by itself, and meets the default action as soon as this handler returns. Anything else is sent
+    // again: `SI_KERNEL` is also the code for a frame that could not be written or resumed.
+    if is_fault(info) && info.code != SI_KERNEL {
+        return;
     }
+    if is_fault(info) {
+        // It waits for the guest's registers, which a core is to have.
+        host::block(SigSet::EMPTY.with(number));
+        thread.saved_mask.set(None);
+    }
+    context.mask = context.mask.without(SigSet::EMPTY.with(number));
+    let _ = send_thread(info);
 }
 
 /// Queues a signal to the calling thread, to wait until the guest's are accepted; it is lost if too many wait.
@@ -136,10 +145,7 @@ fn queue(thread: u64, info: &SigInfo) -> Result<u64, Errno> {
 fn overflow(thread: &Thread, context: &mut Context, number: u32) {
     let info = SigInfo::new(SIGSEGV, SI_KERNEL);
     if number == SIGSEGV || context.mask.has(SIGSEGV) {
-        let mut sent = info;
-        sent.code = 0;
-        by_default(context, &sent);
-        return;
+        return by_default(thread, context, &info);
     }
     // Only one level deep: the second time it is SIGSEGV itself that does not fit.
     to_guest(thread, context, &info);

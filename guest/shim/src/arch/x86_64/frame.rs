@@ -1,6 +1,7 @@
 //! Signal frames as the kernel lays them out (`arch/x86/kernel/signal_64.c`), and the registers in them.
 
 use super::keys;
+use super::switch::SELECTORS_INITIAL;
 use crate::calls::mm::pkeys::rights_at;
 use crate::doorbell::node_facts;
 use crate::guest::{self, GuestAddr};
@@ -132,6 +133,8 @@ const FP_MAGIC: u32 = 0x4650_5853;
 /// Most bytes of extended state that the shim copies (AMX included).
 pub(crate) const FP_BYTES_MAX: usize = 12 * 1024;
 const EFLAGS_CLEARED: u64 = 1 << 8 | 1 << 10 | 1 << 16;
+/// cs in [`Registers::selectors`].
+const CODE_SELECTOR: u64 = 0xffff;
 /// `MXCSR` after reset.
 const MXCSR_INITIAL: u32 = 0x1f80;
 
@@ -331,6 +334,8 @@ pub(crate) fn enter_handler(
     r.rsp = at;
     r.rip = handler.address;
     r.eflags &= !EFLAGS_CLEARED;
+    // What it interrupts may be code of 32 bits.
+    r.selectors = r.selectors & !CODE_SELECTOR | SELECTORS_INITIAL & CODE_SELECTOR;
     context.mask = handler.mask;
     Ok(())
 }
