@@ -104,6 +104,13 @@ fn a_program_may_have_parts_on_both_sides_of_the_shim() {
 }
 
 #[test]
+fn a_heap_grows_after_calls_have_become_hot() {
+    if let Some(program) = checker_with("heap", "-no-pie") {
+        assert_eq!(same(&[&program]), "16\n");
+    }
+}
+
+#[test]
 fn rare_mappings_and_core_dumps() {
     if let Some(program) = checker("mappings") {
         assert!(same(&[&program]).contains("lio_listio done written"));

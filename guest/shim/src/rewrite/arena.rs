@@ -16,6 +16,8 @@ const ARENAS: usize = 24;
 /// Places that are tried for a new arena.
 const PLACES: u64 = 48;
 const PLACE_STEP: u64 = 0x0200_0000;
+/// Linkers put a program that has a fixed address here or higher.
+const LOWEST_PROGRAM: u64 = 0x20_0000;
 const PAGE: u64 = 4096;
 const PAGES: usize = host::to_usize(ARENA_BYTES / PAGE);
 const _: () = assert!(PAGE / SLOT_BYTES == u64::BITS as u64);
@@ -151,11 +153,13 @@ impl Drop for Writer {
     }
 }
 
-/// Maps an arena that all text around a site reaches: below it, or above what has little below.
+/// Maps an arena that all text around a site reaches, below it: above a program its heap grows (brk(2)).
 fn near(call: u64) -> Result<u64, Errno> {
     let call = call & !(ARENA_BYTES - 1);
+    let lowest = (1..LOWEST_PROGRAM / ARENA_BYTES).rev().map(|step| step * ARENA_BYTES);
     let distances = (1..=PLACES).map(|step| step * PLACE_STEP + 0x1000_0000);
-    let mut places = distances.map(|by| if call > 0x1_0000_0000 { call - by } else { call + by });
+    let below = distances.map_while(|by| call.checked_sub(by)).filter(|place| *place != 0);
+    let mut places = lowest.filter(|_| call < 1 << 31).chain(below);
     places.find_map(|place| map(place).ok()).ok_or(Errno::ENOMEM)
 }
 
