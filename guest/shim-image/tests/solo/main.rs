@@ -150,6 +150,13 @@ fn a_signal_without_room_is_a_fault() {
 }
 
 #[test]
+fn a_program_steps_through_its_own_calls() {
+    if let Some(program) = checker("steps") {
+        assert_eq!(same(&[&program]), "40 right, 0 elsewhere\n");
+    }
+}
+
+#[test]
 fn nothing_is_lost_in_a_storm_of_signals() {
     if let Some(program) = checker("storm") {
         assert!(same(&[&program]).ends_with("alarms ok\n"));

@@ -183,6 +183,11 @@ pub(crate) fn shown(rip: u64) -> u64 {
     }
 }
 
+/// Whether an address lies in a slot, before the call that it stands for.
+pub(crate) fn leads_to_call(rip: u64) -> bool {
+    arena::slot_of(rip).is_some_and(|(_, site)| site.shown(rip % SLOT_BYTES) <= site.call)
+}
+
 /// Where a context goes on that the guest says is at `rip`.
 pub(crate) fn real(rip: u64) -> u64 {
     match slot_from(rip.wrapping_sub(CALL_BYTES)) {

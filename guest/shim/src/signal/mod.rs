@@ -5,6 +5,7 @@
 //!       --fault in a copy-------> fixup
 //!       --fault in a jump-------> rewrite::repair
 //!       --in a cpuid's place----> baseline::answer
+//!       --a step of the shim's--> nothing
 //!       --behind the vDSO-------> vdso::has_left
 //!       --on the fast path------> fast::keep, or the guest as before or after its call (arch::fast)
 //!       --move signal-----------> parks, or the interrupted call goes on (restart, calls::passed)
@@ -37,7 +38,7 @@ use crate::rewrite;
 use crate::thread::Thread;
 use crate::vdso;
 use dunix_guest_abi::signal::{ALWAYS_CAUGHT, MOVE_SIGNAL, is_writers};
-use dunix_shim_core::signal::{SHIM_MASK, SIGBUS, SIGSEGV, SIGSYS};
+use dunix_shim_core::signal::{SHIM_MASK, SIGBUS, SIGSEGV, SIGSYS, SIGTRAP};
 use dunix_shim_core::verdict::{self, Verdict};
 use dunix_shim_core::{Errno, nr};
 
@@ -60,6 +61,8 @@ pub(crate) const SA_CHILD_BITS: u64 = 3;
 
 /// `si_code` of a SIGSYS that the filter raised.
 const SYS_SECCOMP: i32 = 1;
+/// `si_code` of a SIGTRAP after a single step.
+const TRAP_TRACE: i32 = 2;
 
 /// The action that makes the kernel enter the shim; `guest_flags` that change its behaviour stay.
 pub(crate) fn kernel_action(guest_flags: u64) -> KernelAction {
@@ -130,7 +133,8 @@ fn caught(thread: &Thread, signal: i32, info: &mut SigInfo, context: &mut Contex
         context.regs.rip = go_on;
         return;
     }
-    if vdso::has_left(thread, context, info)
+    if is_own_step(thread, context, info)
+        || vdso::has_left(thread, context, info)
         || baseline::answer(context, info)
         || rewrite::repair(context, info)
     {
@@ -170,6 +174,14 @@ fn caught(thread: &Thread, signal: i32, info: &mut SigInfo, context: &mut Contex
             end_gadget(context, place);
         }
     }
+}
+
+/// Whether the guest's trap flag has followed a call to where the guest is not. To show that as a step before the call would begin it anew, for ever.
+fn is_own_step(thread: &Thread, context: &Context, info: &SigInfo) -> bool {
+    info.signal.unsigned_abs() == SIGTRAP
+        && info.is_kernels()
+        && info.code == TRAP_TRACE
+        && (place_of(thread, context) != Place::Guest || rewrite::leads_to_call(context.regs.rip))
 }
 
 /// A call of the guest's, from a site or from the slot of a rewritten one. `false` if a filter of the guest's
