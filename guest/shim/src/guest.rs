@@ -9,6 +9,7 @@ use crate::thread::Thread;
 use core::mem::MaybeUninit;
 use core::sync::atomic::AtomicU32;
 use dunix_guest_abi::layout;
+use dunix_shim_core::memory::MADV_POPULATE_WRITE;
 use dunix_shim_core::{Errno, nr};
 
 const PAGE_BYTES: u64 = 4096;
@@ -97,6 +98,13 @@ fn can_write(word: u64) -> bool {
     let args = [NOBODY.as_ptr() as u64, WAKE_OP_PRIVATE, 0, 0, word, OP_OR | NEVER];
     // SAFETY: changes nothing.
     unsafe { host::call(nr::FUTEX, args) }.is_ok()
+}
+
+/// Whether a page can be written once it is here: [`can_write`] does not wait for one that another node has.
+fn populate(at: GuestAddr) -> bool {
+    let args = [at.0 & !(PAGE_BYTES - 1), 1, MADV_POPULATE_WRITE.into(), 0, 0, 0];
+    // SAFETY: does what writing would, but changes nothing, and fails in place of a signal.
+    unsafe { host::call(nr::MADVISE, args) }.is_ok()
 }
 
 /// Lets the kernel copy, which says how much it cannot reach: a fault here would end the process while it
@@ -210,6 +218,9 @@ pub(crate) fn exchange(at: GuestAddr, expected: u32, new: u32) -> Result<u32, Er
     at.check(size_of::<u32>())?;
     if !at.0.is_multiple_of(4) {
         return Err(Errno::EINVAL);
+    }
+    if Thread::has_faults_blocked() && !is_there(at, size_of::<u32>(), can_write) && !populate(at) {
+        return Err(Errno::EFAULT);
     }
     // SAFETY: the guest's and aligned, as was checked just now.
     unsafe { copy::exchange(at.0 as *mut u32, expected, new) }.ok_or(Errno::EFAULT)

@@ -24,7 +24,7 @@ pub(crate) mod time;
 use crate::arch::frame::Context;
 use crate::arch::gadget;
 use crate::baseline;
-use crate::guest::GuestAddr;
+use crate::guest::{self, GuestAddr};
 use crate::host;
 use crate::park;
 use crate::process::has_daemon;
@@ -427,14 +427,15 @@ fn arch_prctl(args: [u64; 6]) -> Answer {
     const ARCH_SET_GS: u64 = 0x1001;
     const ARCH_GET_GS: u64 = 0x1004;
     const ARCH_REQ_XCOMP_PERM: u64 = 0x1023;
-    match args[0] {
+    match u64::from(host::uint_arg(args[0])) {
         ARCH_REQ_XCOMP_PERM => {
             // SAFETY: the guest's own call, which has numbers only.
             let asked = unsafe { host::call(nr::ARCH_PRCTL, args) };
             HAS_TILES.fetch_or(asked.is_ok(), Ordering::Relaxed);
             asked.into()
         }
-        ARCH_SET_GS | ARCH_GET_GS => Answer::Return(Errno::EPERM.as_result()),
+        ARCH_SET_GS => Answer::Return(Errno::EPERM.as_result()),
+        ARCH_GET_GS => guest::write(GuestAddr(args[1]), &0_u64).map(|()| 0).into(),
         _ => Answer::PassOn,
     }
 }

@@ -28,7 +28,7 @@ pub(crate) fn rt_sigprocmask(
     let old = veil::with(thread, context.mask);
     if args[1] != 0 {
         let set: SigSet = guest::read(GuestAddr(args[1]))?;
-        let new = change_mask(old, args[0], set).ok_or(Errno::EINVAL)?;
+        let new = change_mask(old, host::uint_arg(args[0]).into(), set).ok_or(Errno::EINVAL)?;
         context.mask = veil::set(thread, new);
     }
     if args[2] != 0 {

@@ -597,6 +597,8 @@ END
 /usr/bin/python3 s.py";
     /// Threads on all processors that fork, start programs, write code and fault, each interrupted 5,000 times a second.
     nothing_tears = concat!("cat > t.c << 'END'\n", include_str!("../../../../guest/programs/tears.c"), "\nEND\ncc -w -O1 -pthread -o t t.c && DUNIX_PLACE=local ./t 200; echo $?");
+    /// What cannot be written is `EFAULT` also to who blocks SIGSEGV (futex(2), sendmmsg(2), clone(2)), and an `int` has 32 bits.
+    arguments_that_are_amiss = concat!("cat > a.c << 'END'\n", include_str!("../../../../guest/programs/amiss.c"), "\nEND\ncc -w -pthread -o a a.c && ./a; echo $?");
     /// Threads fork, execute, wait, change groups and end at once, while their parent signals them.
     calls_about_processes_race = &with_rounds(40, 400, concat!("cat > r.c << 'END'\n", include_str!("../../../../guest/programs/races.c"), "\nEND\ncc -w -pthread -o r r.c && ./r 1 $rounds; echo $?"));
     /// A stop finds a thread between the kernel's clone and its return, while the new one makes calls.

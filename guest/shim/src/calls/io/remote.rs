@@ -536,7 +536,10 @@ pub(crate) fn each_message(thread: &Thread, args: [u64; 6], call: impl Fn([u64; 
         if result < 0 {
             return if done > 0 { done } else { result };
         }
-        let _ = guest::write(at.plus(MESSAGE_COUNT_AT), &host::uint_arg(result.unsigned_abs()));
+        if guest::write(at.plus(MESSAGE_COUNT_AT), &host::uint_arg(result.unsigned_abs())).is_err()
+        {
+            return if done > 0 { done } else { Errno::EFAULT.as_result() };
+        }
         if flags & MSG_WAITFORONE != 0 {
             flags |= MSG_DONTWAIT;
         }

@@ -17,8 +17,8 @@ use dunix_guest_abi::doorbell::{OP_FROM_HOST, OP_TO_HOST, TO_MANAGE, TO_WRITE};
 use dunix_shim_core::signal::SigSet;
 use dunix_shim_core::{Errno, nr};
 
-const PRIO_PROCESS: u64 = 0;
-const IOPRIO_WHO_PROCESS: u64 = 1;
+const PRIO_PROCESS: u32 = 0;
+const IOPRIO_WHO_PROCESS: u32 = 1;
 const CLONE_NEWPID: u64 = 0x2000_0000;
 const CLONE_NEWTIME: u64 = 0x80;
 /// A process is on its way to another node. None of these calls fails so by itself.
@@ -148,8 +148,8 @@ pub(crate) fn try_handle(
         | nr::PROCESS_VM_READV
         | nr::PROCESS_VM_WRITEV => &[0],
         nr::KCMP => &[0, 1],
-        nr::GETPRIORITY | nr::SETPRIORITY if args[0] == PRIO_PROCESS => &[1],
-        nr::IOPRIO_GET | nr::IOPRIO_SET if args[0] == IOPRIO_WHO_PROCESS => &[1],
+        nr::GETPRIORITY | nr::SETPRIORITY if host::uint_arg(args[0]) == PRIO_PROCESS => &[1],
+        nr::IOPRIO_GET | nr::IOPRIO_SET if host::uint_arg(args[0]) == IOPRIO_WHO_PROCESS => &[1],
         nr::CAPGET | nr::CAPSET => return capabilities(thread, context, number, args),
         nr::TIMER_CREATE => return Some(timer_create(thread, args).into()),
         nr::GET_ROBUST_LIST => return Some(get_robust_list(thread, args).into()),

@@ -124,7 +124,7 @@ fn with_pidfd(thread: &Thread, context: &mut Context, wanted: &Wanted) -> Result
     if wanted.flags & CLONE_THREAD != 0 {
         return Err(Errno::EINVAL);
     }
-    guest::read::<i32>(wanted.pidfd)?;
+    guest::write(wanted.pidfd, &guest::read::<i32>(wanted.pidfd)?)?;
     if !descriptor::is_any_free() {
         return Err(Errno::EMFILE);
     }
