@@ -5,6 +5,12 @@ use crate::{Errno, Result, check};
 use rustix::fs::{AtFlags, FileType, OFlags, StatxFlags, fcntl_getfl, statx};
 use std::os::fd::{AsRawFd, BorrowedFd};
 
+// Requests of this kind have 32-bit numbers; libc types them wider on some targets.
+const TCGETS2: u32 = 0x802c_542a;
+const TCSETS2: u32 = 0x402c_542b;
+const TCSETSW2: u32 = 0x402c_542c;
+const TCSETSF2: u32 = 0x402c_542d;
+
 /// Bytes of the structure that a request reads and writes through its argument; `Some(0)`: the
 /// argument is a plain value; `None`: not on the list.
 ///
@@ -12,11 +18,6 @@ use std::os::fd::{AsRawFd, BorrowedFd};
 /// changes flags of a shared description (`FIONBIO`).
 #[must_use]
 pub const fn structure_bytes(request: u32) -> Option<usize> {
-    // Requests of this kind have 32-bit numbers; libc types them wider on some targets.
-    const TCGETS2: u32 = 0x802c_542a;
-    const TCSETS2: u32 = 0x402c_542b;
-    const TCSETSW2: u32 = 0x402c_542c;
-    const TCSETSF2: u32 = 0x402c_542d;
     Some(match request {
         // TCGETS, TCSETS, TCSETSW, TCSETSF: struct termios of the kernel.
         0x5401..=0x5404 => 36,
@@ -43,6 +44,15 @@ pub const fn structure_bytes(request: u32) -> Option<usize> {
         0x5413 | 0x5414 => 8,
         _ => return None,
     })
+}
+
+/// Whether a listed request only reads its structure, which may be a constant of the caller's.
+#[must_use]
+pub const fn only_reads(request: u32) -> bool {
+    // TCSETS, TCSETA and their kin, TIOCSLCKTRMIOS.
+    matches!(request, 0x5402..=0x5404 | 0x5406..=0x5408 | TCSETS2 | TCSETSW2 | TCSETSF2 | 0x5457)
+        // TIOCSWINSZ, TIOCMBIS, TIOCMBIC, TIOCMSET, TIOCSSOFTCAR, TIOCPKT, TIOCSETD, TIOCSPTLCK.
+        || matches!(request, 0x5414 | 0x5416..=0x5418 | 0x541a | 0x5420 | 0x5423 | 0x4004_5431)
 }
 
 /// Runs one listed request; `structure` must have exactly its bytes.

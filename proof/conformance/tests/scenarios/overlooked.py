@@ -687,6 +687,19 @@ def listed_afar():
         print(outcome(os.removexattr, file, name), outcome(os.getxattr, file, name))
 
 
+def constants():
+    """tty_ioctl(4): what a request sets may lie in memory that can only be read."""
+    libc, (master, _) = ctypes.CDLL(None), os.openpty()
+    TCGETS, TCSETS, TIOCGWINSZ, TIOCSWINSZ, TIOCPKT = 0x5401, 0x5402, 0x5413, 0x5414, 0x5420
+    def sets(request, data):
+        (page := mmap.mmap(-1, 4096, mmap.MAP_PRIVATE)).write(data)
+        libc.mprotect(at := ctypes.byref(ctypes.c_char.from_buffer(page)), 4096, mmap.PROT_READ)
+        return libc.ioctl(master, request, at)
+    with away():
+        print(sets(TCSETS, fcntl.ioctl(master, TCGETS, bytes(36))), sets(TIOCSWINSZ, b"sizes..."), sets(TIOCPKT, b"\1"))
+        print(fcntl.ioctl(master, TIOCGWINSZ, bytes(8)), sets(TIOCGWINSZ, b""))
+
+
 def short_lived():
     """inotify(7): IN_CREATE comes for a name of any kind, however soon it is gone."""
     def make():

@@ -297,7 +297,8 @@ fn ioctl(memory: &GuestMemory, request: u64, at: u64) -> Result<CallArguments> {
     let bytes = terminal_calls::structure_bytes(request).ok_or(Errno::NOTTY)?;
     let mut argument = vec![0; bytes];
     memory.read(at, &mut argument)?;
-    let answer_bytes = u32::try_from(bytes).map_err(|_| Errno::INVAL)?;
+    let answer_bytes = if terminal_calls::only_reads(request) { 0 } else { bytes };
+    let answer_bytes = u32::try_from(answer_bytes).map_err(|_| Errno::INVAL)?;
     Ok(CallArguments::Ioctl { request, value: at, argument, answer_bytes })
 }
 
