@@ -488,7 +488,7 @@ table! {
     305 CLOCK_ADJTIME Native, "cannot block; no name of a process";
     306 SYNCFS Trap, "the disk may be another node's";
     307 SENDMMSG Trap, "may wait with a partial effect; ports are the fabric's";
-    308 SETNS Native, "the namespaces confine it";
+    308 SETNS Trap, "the descriptor may stand for a process of the fabric";
     309 GETCPU Native, "cannot block; no name of a process";
     310 PROCESS_VM_READV Trap, "the target is a process of the fabric";
     311 PROCESS_VM_WRITEV Trap, "the target is a process of the fabric";

@@ -125,6 +125,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("absent_acls_are_removed", |lab| overlooked(lab, "unlisted")),
     Scenario::new("copies_from_afar_are_checked", |lab| overlooked(lab, "copied")),
     Scenario::new("terminals_are_set_from_constants", |lab| overlooked(lab, "constants")),
+    Scenario::new("namespaces_are_entered_by_a_process", |lab| overlooked(lab, "entered")),
     Scenario::new("acls_are_used_from_afar", |lab| overlooked(lab, "listed_afar")),
     Scenario::new("names_lost_at_once_are_reported", |lab| often(lab, "short_lived")),
     Scenario::new("groups_move_with_unfollowed_files", |lab| {

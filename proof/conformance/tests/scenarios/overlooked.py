@@ -700,6 +700,19 @@ def constants():
         print(fcntl.ioctl(master, TIOCGWINSZ, bytes(8)), sets(TIOCGWINSZ, b""))
 
 
+def entered():
+    """setns(2): a descriptor for a process leads into its namespaces, as one of `/proc` does."""
+    libc, NEW_USERS, NEW_NAMES, (hears, tells) = ctypes.CDLL(None, use_errno=True), 0x1000_0000, 0x400_0000, os.pipe()
+    def enter(fd, kinds): return libc.setns(fd, kinds) and os.strerror(ctypes.get_errno())
+    if (child := os.fork()) == 0:
+        libc.unshare(NEW_USERS | NEW_NAMES), socket.sethostname("inside"), os.write(tells, b"."), signal.pause()
+    os.close(tells), os.read(hears, 1), move()
+    process = os.pidfd_open(child)
+    print(enter(hears, NEW_NAMES), enter(process, 0), enter(process, NEW_USERS | NEW_NAMES), socket.gethostname())
+    print(enter(os.open("/proc/self/ns/uts", os.O_RDONLY), 0))
+    os.kill(child, signal.SIGKILL), os.wait(), print(enter(process, NEW_NAMES))
+
+
 def short_lived():
     """inotify(7): IN_CREATE comes for a name of any kind, however soon it is gone."""
     def make():

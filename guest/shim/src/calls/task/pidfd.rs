@@ -43,8 +43,28 @@ pub(crate) fn try_handle(
         nr::PIDFD_SEND_SIGNAL => Some(send_signal(thread, args).into()),
         nr::PROCESS_MADVISE => Some(advise(thread, args).into()),
         nr::PROCESS_MRELEASE => Some(release(thread, args).into()),
+        nr::SETNS => try_enter(thread, context.mask, args),
         _ => None,
     }
+}
+
+/// setns(2) into the namespaces of a process, at its node; `None`: the descriptor is about none.
+fn try_enter(thread: &Thread, mask: SigSet, [fd, kinds, ..]: [u64; 6]) -> Option<Answer> {
+    let subject = subject(thread, fd).ok()?;
+    if subject.has_ended {
+        return Some(Answer::from(Err(Errno::ESRCH)));
+    }
+    let pid = u64::from(subject.pid);
+    Some(by_pid::at_its_node(thread, mask, (by_pid::IN_PERSON, pid, [0; 3]), || {
+        by_pid::on_host((nr::SETNS, [0; 6]), pid, |host| {
+            // SAFETY: makes a descriptor of the shim's own.
+            let own = unsafe { host::call(nr::PIDFD_OPEN, [host, 0, 0, 0, 0, 0]) }?;
+            // SAFETY: the guest's own call, with the host's descriptor for that process.
+            let entered = unsafe { host::call(nr::SETNS, [own, kinds, 0, 0, 0, 0]) };
+            host::close(host::int_arg(own));
+            entered
+        })
+    }))
 }
 
 fn open(args: [u64; 6]) -> Result<u64, Errno> {
