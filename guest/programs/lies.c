@@ -13,7 +13,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-enum { OPERATIONS = 76, CALLS = 60, WORDS = 1024, PATIENCE_US = 100000 };
+enum { OPERATIONS = 77, CALLS = 60, WORDS = 1024, PATIENCE_US = 100000 };
 // Of doorbell.rs: these signal whom they are told to, as anybody may.
 enum { OP_KILL = 10, OP_TGKILL = 11 };
 
