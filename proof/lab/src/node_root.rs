@@ -10,24 +10,26 @@
 //! /host /upper         at the tree's authority only: the host's tree, read-only; where changes go
 //! /hosts               there, too: the host's /etc/hosts and the fabric's own name, shown in its place
 //! /set-ids             there, too: the host's set-id programs and whose they are
+//! /hidden              there, too: the folders of /host that are covered
 //! ```
 //!
 //! `/host` lacks the host's /proc, /sys and /dev; what belongs to labs and fabrics is hidden by empty
-//! mounts.
+//! mounts, wherever the host's mounts show it.
 
 use crate::config::{GUEST_ID_FIRST, GUEST_IDS};
 use crate::devices::Device;
 use crate::error::LabError;
 use crate::install::Plan;
-use crate::kept::open_plainly;
+use crate::kept::{kept_directories, open_plainly};
+use crate::places::Mounts;
 use crate::set_ids::{self, SetIdProgram};
 use crate::state::{RUN_DIRECTORY, STORE_DIRECTORY};
 use dunix_linux::mounts::{make_private_recursively, map_ids_recursively, restrict_recursively};
-use rustix::fs::{AtFlags, OFlags, fchmod, open};
+use rustix::fs::{AtFlags, OFlags, fchmod};
 use rustix::fs::{CWD, Dev, FileType, Gid, Mode, Uid, chmodat, chownat, makedev, mknodat};
 use rustix::mount::{
     MountFlags, MountPropagationFlags, MoveMountFlags, OpenTreeFlags, UnmountFlags, mount,
-    mount_change, move_mount, open_tree, unmount,
+    mount_bind, mount_change, move_mount, open_tree, unmount,
 };
 use std::collections::BTreeSet;
 use std::ffi::CString;
@@ -62,6 +64,8 @@ const LINKS: [(&str, &str); 5] = [
 const UNMOUNTED: [&str; 3] = ["/proc", "/sys", "/dev"];
 /// What else of the host's tree no guest sees.
 pub(crate) const HIDDEN: [&str; 2] = [RUN_DIRECTORY, STORE_DIRECTORY];
+/// Where the node that shows the host's root finds the paths of that, in JSON: an overlay does not show what covers them.
+pub const HIDDEN_FILE: &str = "/hidden";
 /// What the node's root may write in.
 const OWNED: [&str; 4] = ["", "/run", "/tmp", "/tree"];
 
@@ -259,6 +263,7 @@ pub(crate) struct HostMounts {
     upper: OwnedFd,
     /// An overlay shows them by itself.
     set_ids: Vec<SetIdProgram>,
+    hidden: BTreeSet<PathBuf>,
 }
 
 impl HostMounts {
@@ -283,8 +288,25 @@ impl HostMounts {
         let upper = step("copy the store's mount", open_tree(upper, "", whole))?;
         step("detach the store's mount", make_private_recursively(upper.as_fd()))?;
         let set_ids = if users.is_some() { Vec::new() } else { set_ids::find() };
-        Ok(HostMounts { tree, upper, set_ids })
+        let hidden = paths_to_state().map_err(LabError::step("find the state of fabrics"))?;
+        Ok(HostMounts { tree, upper, set_ids, hidden })
     }
+}
+
+/// All paths to what is [`HIDDEN`], and the mounts of parts of it. Of a fabric's files elsewhere only those: their folder is closed, and may hang.
+fn paths_to_state() -> io::Result<BTreeSet<PathBuf>> {
+    let mounts = Mounts::read()?;
+    let mut paths = BTreeSet::new();
+    for state in HIDDEN.iter().flat_map(fs::canonicalize) {
+        if let Some(place) = mounts.place(&state) {
+            paths.extend(mounts.paths_to(&place).chain(mounts.parts_of(&place)));
+        }
+        paths.insert(state);
+    }
+    for place in kept_directories()?.iter().filter_map(|kept| mounts.place(kept)) {
+        paths.extend(mounts.parts_of(&place));
+    }
+    Ok(paths)
 }
 
 /// Mounts what is attached nowhere yet on a new directory.
@@ -302,14 +324,31 @@ fn attach_host(root: &str, host: &HostMounts) -> Result<(), LabError> {
         // Mounts may lie on one another; the kernel says EINVAL when there is none left.
         while step_unmount(&path)? {}
     }
-    for path in HIDDEN.map(|name| format!("{root}/host{name}")) {
-        let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        if open(&path, flags, Mode::empty()).is_ok() {
+    hide(root, &host.hidden)
+}
+
+/// Covers these paths of the host with emptiness, as far as they are there, and tells the node of the folders.
+fn hide(root: &str, hidden: &BTreeSet<PathBuf>) -> Result<(), LabError> {
+    let (host, empty) = (format!("{root}/host"), format!("{root}/empty"));
+    let mut folders = Vec::new();
+    for path in hidden {
+        let shown = inside(&host, path);
+        let Ok(found) = fs::symlink_metadata(&shown) else {
+            continue;
+        };
+        let covered = if found.is_dir() {
+            folders.push(path.to_string_lossy());
             let read_only = MountFlags::RDONLY | MountFlags::NOSUID | MountFlags::NODEV;
-            mount_memory(&path, "mode=755,size=4k", read_only)?;
-        }
+            mount("dunix", &shown, "tmpfs", read_only, c"mode=755,size=4k")
+        } else {
+            File::create(&empty).map_err(LabError::state(&empty))?;
+            mount_bind(&empty, &shown)
+        };
+        step(&format!("hide {}", path.display()), covered)?;
     }
-    Ok(())
+    let told = format!("{root}{HIDDEN_FILE}");
+    let text = serde_json::to_vec(&folders).map_err(io::Error::from);
+    text.and_then(|text| fs::write(&told, text)).map_err(LabError::state(&told))
 }
 
 /// Shows an `/etc/hosts` in which the fabric's own name, which every node has for its host name, is on

@@ -16,6 +16,7 @@ use crate::{
     node_root::HIDDEN,
     owner::id_first,
     packets::Packets,
+    places::Mounts,
     roles::{Role, start},
     state::{STORE_DIRECTORY, make_private, manifest_of},
 };
@@ -65,10 +66,10 @@ pub fn open_for_node(node: u32, directory: &Path, sharing: Sharing) -> Result<Ow
         open_tree(found, "", copy | OpenTreeFlags::AT_EMPTY_PATH)
     };
     let tree = open().map_err(io::Error::from).map_err(LabError::step(format!("open {path}")))?;
+    check_apart_from_state(directory, sharing)?;
     if sharing == Sharing::View {
         return restrict(tree, directory);
     }
-    check_apart_from_state(directory)?;
     let users = users_from(id_first(node)).map_err(LabError::step("map the node's ids"))?;
     match map_ids_recursively(tree.as_fd(), users.as_fd()) {
         Ok(()) => Ok(tree),
@@ -82,11 +83,24 @@ pub fn open_for_node(node: u32, directory: &Path, sharing: Sharing) -> Result<Ow
     }
 }
 
-/// Refuses a directory that has or lies in what fabrics keep: who changes the list of shares there gets any other one.
-fn check_apart_from_state(directory: &Path) -> Result<(), LabError> {
+/// Refuses a directory that has or lies in what fabrics keep, by whichever mount: who changes the list of shares there gets any other one.
+/// A view may have what it hides, which it knows by the usual path, and a fabric's files, which are closed to it.
+fn check_apart_from_state(directory: &Path, sharing: Sharing) -> Result<(), LabError> {
     let kept = kept_directories().map_err(LabError::state(STORE_DIRECTORY))?;
-    let mut states = HIDDEN.iter().flat_map(fs::canonicalize).chain(kept);
-    match states.find(|state| state.starts_with(directory) || directory.starts_with(state)) {
+    let mounts = Mounts::read().map_err(LabError::step("read the mounts"))?;
+    let shared = mounts.place(directory);
+    let is_shown = |state: &PathBuf| {
+        let places = shared.as_ref().zip(mounts.place(state));
+        let lies_in = places.as_ref().is_some_and(|(shared, state)| shared.below(state).is_some());
+        let within = places.and_then(|(shared, state)| Some(directory.join(state.below(shared)?)));
+        let is_hidden = |path: PathBuf| HIDDEN.iter().any(|usual| path == Path::new(usual));
+        let has = match sharing {
+            Sharing::Whole => within.is_some() || state.starts_with(directory),
+            Sharing::View => !within.is_none_or(is_hidden) && !kept.contains(state),
+        };
+        has || lies_in || directory.starts_with(state)
+    };
+    match HIDDEN.iter().flat_map(fs::canonicalize).chain(kept.clone()).find(is_shown) {
         Some(state) => Err(LabError::Config(format!(
             "{} would show the state of fabrics in {}: name a directory beside that",
             directory.display(),
@@ -99,12 +113,6 @@ fn check_apart_from_state(directory: &Path) -> Result<(), LabError> {
 /// Makes the mount of a directory read-only. Its ids stay the machine's, to which a node is anybody.
 fn restrict(tree: OwnedFd, directory: &Path) -> Result<OwnedFd, LabError> {
     let path = directory.display();
-    // Some of it is the node's own.
-    if HIDDEN.iter().flat_map(fs::canonicalize).any(|state| directory.starts_with(state)) {
-        return Err(LabError::Config(format!(
-            "{path} has the state of fabrics, which no view shows"
-        )));
-    }
     let restricted = restrict_recursively(tree.as_fd()).map_err(io::Error::from);
     restricted.map_err(LabError::step(format!("show {path} read-only")))?;
     Ok(tree)

@@ -111,7 +111,7 @@ fn start() -> Result<End> {
     setrlimit(Resource::Nofile, Rlimit { current: most, maximum: most })?;
     let space = GuestSpaceConfig {
         clock_zero_s: config.clock_zero_s,
-        source: tree::source(&config),
+        source: tree::source(&config)?,
         looked_at: NODE_FILE_SYSTEMS.map(str::to_owned).into(),
         processes: Some(PROCESS_FILES.into()),
         ..GuestSpaceConfig::default()

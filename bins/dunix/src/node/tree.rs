@@ -4,7 +4,7 @@
 use anyhow::{Context, Result};
 use dunix_admin_api::{NodeConfig, Root};
 use dunix_files::{Durability, Earlier, Files, LowerConfig, SetIdProgram, VolumeConfig};
-use dunix_lab::{SET_IDS_FILE, STORE_DIRECTORY};
+use dunix_lab::{HIDDEN_FILE, SET_IDS_FILE};
 use dunix_linux::guest_space::TreeSource;
 use dunix_transport::Mesh;
 use dunix_wire::{
@@ -27,15 +27,15 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(15);
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 /// Who serves the guests' tree.
-pub(super) fn source(config: &NodeConfig) -> TreeSource {
-    match config.root {
+pub(super) fn source(config: &NodeConfig) -> Result<TreeSource> {
+    Ok(match config.root {
         Root::Cow => TreeSource::Server,
         Root::Host => TreeSource::Overlay {
             lower: LOWER.to_owned(),
             upper: UPPER.to_owned(),
-            hidden: vec![STORE_DIRECTORY.to_owned()],
+            hidden: serde_json::from_slice(&fs::read(HIDDEN_FILE).context(HIDDEN_FILE)?)?,
         },
-    }
+    })
 }
 
 /// Serves the mount behind `fuse`, in whose namespace the guests' id 0 is `id_first`; returns once the kernel and the authority can talk.

@@ -46,6 +46,40 @@ fn the_host_s_root_is_shown_and_not_changed() {
     assert_eq!((left.unwrap().as_str(), gone, new), ("before", true, false));
 }
 
+/// The state of fabrics is known by what it is, not by its path: no volume and no tree shows it through another mount.
+#[test]
+fn other_mounts_show_no_state() {
+    const MOUNTS: &str = "chmod 755 .; mkdir -p real/dunix/a.b/part 'an alias' part beside
+        echo secret | tee real/dunix/a.b/part/f > real/dunix/a.b/f; echo plain > real/f; : > file
+        mount --bind real/dunix /var/lib/dunix; mount --bind real 'an alias'; mount --bind /run beside
+        mount --bind real/dunix/a.b/part part; mount --bind real/dunix/a.b/f file";
+    const LOOKS: &str =
+        "cat real/f; grep -rs secret real 'an alias' part file; ls -A /run/dunix 2>&-";
+    // It keeps the machine's folders from being removed.
+    let Some(mut lab) = start("aliases", WAITS) else { return };
+    let folder = tempfile::tempdir_in("/var/tmp").unwrap();
+    let among_mounts = |arguments: &[&str]| {
+        let mut command = Command::new("unshare");
+        command.args(["--mount", "sh", "-ec", &format!("{MOUNTS}; exec \"$@\""), "-"]);
+        command.arg(env!("CARGO_BIN_EXE_dunix")).args(arguments).current_dir(&folder);
+        let output = command.output().unwrap();
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    };
+    let create = ["--fabric", &lab.name, "volume", "create", "x", "--node", "n1"];
+    let paths = ["real", "an alias", "an alias/dunix/a.b", "part", "beside"];
+    let said = [&["--path"][..], &["--cow", "--path"]]
+        .map(|how| paths.map(|path| among_mounts(&[&create, how, &[path]].concat())));
+    let looks = format!("cd {}; {LOOKS}", folder.path().display());
+    let shown = ["cow", "host"].map(|root| {
+        let name = format!("{}-{root}", lab.name);
+        among_mounts(&["lab", "--nodes=1", "--name", &name, "--root", root, "sh", "-c", &looks])
+    });
+    writeln!(lab.input, "0").unwrap();
+    assert_eq!(lab.end(), 0);
+    assert_eq!(shown, ["plain\n"; 2]);
+    assert!(said.as_flattened().iter().all(|it| it.contains("state of fabrics")), "{said:#?}");
+}
+
 /// More nodes would each have a tree of their own.
 #[test]
 fn the_host_s_root_serves_one_node() {
