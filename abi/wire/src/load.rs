@@ -7,11 +7,13 @@
 use crate::processes::kernel::Series;
 use crate::processes::processor::Processor;
 use alloc::vec::Vec;
-use dunix_ids::NodeId;
+use dunix_ids::{Ino, NodeId};
 use serde::{Deserialize, Serialize};
 
 /// Greatest number of entries in a window.
 pub const WINDOW_ENTRIES_MAX: usize = 32;
+/// Greatest number of files that a probe asks about.
+pub const PROBED_FILES_MAX: usize = 16;
 /// How long a reservation holds a place for a process that has not come yet, milliseconds.
 pub const RESERVATION_MS: u32 = 1000;
 
@@ -63,8 +65,11 @@ pub enum LoadMessage {
 }
 
 /// A call: how busy are you? The callee holds a place for the caller for [`RESERVATION_MS`].
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Probe;
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Probe {
+    /// What the process would read there.
+    pub files: Vec<Ino>,
+}
 
 /// The answer to [`Probe`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -73,6 +78,8 @@ pub struct Probed {
     pub load: LoadEntry,
     /// Names the reservation, for [`LoadMessage::Release`].
     pub reservation: u64,
+    /// How much of the files the callee has cached, KiB.
+    pub cached_kib: u32,
 }
 
 impl LoadMessage {
@@ -104,7 +111,7 @@ impl Probe {
     #[must_use]
     pub fn try_decode(bytes: &[u8]) -> Option<Probe> {
         let (tag, probe): (u8, Probe) = postcard::from_bytes(bytes).ok()?;
-        (tag == PROBE_TAG).then_some(probe)
+        (tag == PROBE_TAG && probe.files.len() <= PROBED_FILES_MAX).then_some(probe)
     }
 }
 
@@ -147,13 +154,16 @@ mod tests {
     fn what_is_encoded_is_decoded() {
         let window = LoadMessage::Window(vec![ENTRY; WINDOW_ENTRIES_MAX]);
         assert_eq!(LoadMessage::try_decode(&window.encode()), Some(window));
-        assert_eq!(Probe::try_decode(&Probe.encode()), Some(Probe));
-        let probed = Probed { load: ENTRY, reservation: 7 };
+        let probe = Probe { files: vec![Ino(5); PROBED_FILES_MAX] };
+        assert_eq!(Probe::try_decode(&probe.encode()), Some(probe));
+        let probed = Probed { load: ENTRY, reservation: 7, cached_kib: 8 };
         assert_eq!(Probed::try_decode(&probed.encode()), Some(probed));
     }
 
     #[test]
-    fn a_window_that_is_too_long_is_refused() {
+    fn what_is_too_long_is_refused() {
+        let probe = Probe { files: vec![Ino(5); PROBED_FILES_MAX + 1] };
+        assert_eq!(Probe::try_decode(&probe.encode()), None);
         let window = LoadMessage::Window(vec![ENTRY; WINDOW_ENTRIES_MAX + 1]);
         assert_eq!(LoadMessage::try_decode(&window.encode()), None);
     }

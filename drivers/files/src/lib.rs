@@ -356,6 +356,12 @@ impl Files {
         self.0.runtime.spawn_among(&self.0.store_threads, work)
     }
 
+    /// Returns how many bytes of a file this node's kernel has read and may keep. Asks nobody.
+    #[must_use]
+    pub fn cached_bytes(&self, ino: Ino) -> u64 {
+        self.mounted().map_or(0, |mount| mount.held().opens.cached_bytes(ino))
+    }
+
     fn mounted(&self) -> Option<Arc<Mount>> {
         self.0.mount.get()?.upgrade()
     }

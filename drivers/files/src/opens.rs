@@ -39,6 +39,8 @@ struct Open {
     users: u32,
     /// Its key among the idle ones.
     resting: Option<u64>,
+    /// How many bytes the kernel has put into its pages while this was shared, and how far they reach.
+    filled: (u64, u64),
 }
 
 impl Opens {
@@ -55,7 +57,7 @@ impl Opens {
     /// Notes an open that the authority has granted; `shareable` if nothing was recalled meanwhile.
     pub(crate) fn add(&mut self, handle: u64, ino: Ino, mode: OpenMode, shareable: bool) {
         self.coming.remove(&handle);
-        self.all.insert(handle, Open { ino, mode, users: 1, resting: None });
+        self.all.insert(handle, Open { ino, mode, users: 1, resting: None, filled: (0, 0) });
         self.counts.entry(ino).or_default()[sort(mode)] += 1;
         if shareable && mode.only_reads() {
             self.shared.entry(ino).or_insert(handle);
@@ -96,6 +98,21 @@ impl Opens {
     /// Whether a file is open through the cache, and nothing of it was recalled since.
     pub(crate) fn is_shared(&self, ino: Ino) -> bool {
         self.shared.contains_key(&ino)
+    }
+
+    /// The kernel fills so many bytes of a file's pages.
+    pub(crate) fn note_fill(&mut self, ino: Ino, offset: u64, bytes: u64) {
+        if let Some(open) = self.shared.get(&ino).and_then(|handle| self.all.get_mut(handle)) {
+            let end = open.filled.1.max(offset.saturating_add(bytes));
+            // What it has dropped by itself comes again.
+            open.filled = (open.filled.0.saturating_add(bytes).min(end), end);
+        }
+    }
+
+    /// How many bytes of a file the kernel has, unless it has needed the room.
+    pub(crate) fn cached_bytes(&self, ino: Ino) -> u64 {
+        let shared = self.shared.get(&ino).and_then(|handle| self.all.get(handle));
+        shared.map_or(0, |open| open.filled.0)
     }
 
     /// Serves another reader of the file, if one is shared.
@@ -180,6 +197,17 @@ mod tests {
         assert_eq!(opens.share(F), None, "recalled");
         assert_eq!(opens.close(1), Some(1));
         assert!(opens.list().is_empty() && opens.idle.is_empty());
+    }
+
+    #[test]
+    fn what_was_read_counts_as_cached_until_it_is_recalled() {
+        let mut opens = Opens::default();
+        opens.add(1, F, READ, true);
+        [0, 100, 0].into_iter().for_each(|offset| opens.note_fill(F, offset, 100));
+        opens.close(1);
+        assert_eq!(opens.cached_bytes(F), 200);
+        opens.unshare(F);
+        assert_eq!(opens.cached_bytes(F), 0);
     }
 
     #[test]

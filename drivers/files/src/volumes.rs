@@ -339,6 +339,12 @@ impl Volumes {
         Ok(self.lock().get(&volume).map(|part| (part.files.clone(), length)))
     }
 
+    /// [`Files::cached_bytes`] of a file of any volume.
+    #[must_use]
+    pub fn cached_bytes(&self, ino: Ino) -> u64 {
+        self.files(ino.volume()).map_or(0, |files| files.cached_bytes(ino))
+    }
+
     /// Returns the node that serves a volume which is known here.
     #[must_use]
     pub fn node_of(&self, volume: VolumeId) -> Option<NodeId> {

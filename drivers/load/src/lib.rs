@@ -5,7 +5,7 @@
 //!
 //! ```text
 //! Sampler --fresh--> own entry --+--> window --1/s, one peer at random--> peers
-//!                                +--> probe from a peer: entry + reservation
+//!                                +--> probe from a peer: entry + reservation + how much of its files is cached
 //! place_now: policy -> here | there, by what is known
 //! confirm:   ask two, reserve at both, release the loser at once and the winner when the program has come
 //! ```
@@ -27,7 +27,7 @@ pub use sample::SampleConfig;
 pub use underway::Underway;
 
 use bytes::Bytes;
-use dunix_ids::NodeId;
+use dunix_ids::{Ino, NodeId};
 use dunix_placement::{Coordinate, Habits, Weights, adjusted, serving_programs};
 use dunix_transport::{Handler, Mesh, MeshStream, PeerEvent, Responder, beat};
 use dunix_wire::{
@@ -40,7 +40,7 @@ use sample::Sampler;
 use serving::Serving;
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, Weak},
+    sync::{Arc, Mutex, MutexGuard, OnceLock, Weak},
     time::{Duration, Instant},
 };
 use turns::Turns;
@@ -68,6 +68,7 @@ struct Shared {
     baseline: Processor,
     series: Series,
     state: Mutex<State>,
+    cached_bytes: OnceLock<Box<dyn Fn(Ino) -> u64 + Send + Sync>>,
     /// Held while peers are asked for a child.
     child_turn: tokio::sync::Mutex<()>,
 }
@@ -119,12 +120,26 @@ impl Load {
             is_open: false,
         };
         let (state, child_turn) = (Mutex::new(state), tokio::sync::Mutex::new(()));
-        let shared =
-            Arc::new(Shared { mesh, weights, processor, baseline, series, state, child_turn });
+        let cached_bytes = OnceLock::new();
+        let shared = Arc::new(Shared {
+            mesh,
+            weights,
+            processor,
+            baseline,
+            series,
+            state,
+            cached_bytes,
+            child_turn,
+        });
         let handler = LoadHandler { shared: Arc::downgrade(&shared) };
         shared.mesh.register(Topic::Load, Arc::new(handler));
         tokio::spawn(exchange(Arc::downgrade(&shared)));
         Load { shared }
+    }
+
+    /// Says, once, what tells how many bytes of a file this node has cached. That must not wait.
+    pub fn set_cache(&self, cached_bytes: impl Fn(Ino) -> u64 + Send + Sync + 'static) {
+        let _ = self.shared.cached_bytes.set(Box::new(cached_bytes));
     }
 
     /// Returns this node's load now, reservations included.
@@ -263,11 +278,14 @@ impl Shared {
         }
     }
 
-    fn probe(&self) -> Probed {
+    fn probe(&self, Probe { files }: Probe) -> Probed {
+        let cached =
+            self.cached_bytes.get().map_or(0, |of| files.into_iter().map(|it| of(it) >> 10).sum());
+        let cached_kib = u32::try_from(cached).unwrap_or(u32::MAX);
         let now = Instant::now();
         let mut state = self.lock();
         let load = state.own_entry(&self.mesh, now);
-        Probed { load, reservation: state.reservations.add(now) }
+        Probed { load, reservation: state.reservations.add(now), cached_kib }
     }
 
     /// Sends the window to one peer at random.
@@ -367,9 +385,9 @@ impl Handler for LoadHandler {
     }
 
     fn handle_call(&self, _from: NodeId, body: Bytes, reply: Responder) -> Result<(), Malformed> {
-        Probe::try_decode(&body).ok_or(Malformed)?;
+        let probe = Probe::try_decode(&body).ok_or(Malformed)?;
         if let Some(shared) = self.shared.upgrade() {
-            reply.send(shared.probe().encode());
+            reply.send(shared.probe(probe).encode());
         }
         Ok(())
     }

@@ -1,14 +1,14 @@
 //! Carries a placement decision out: asks, reserves, releases.
 
 use crate::{Load, NodeLoad, Reason, Role, Wish};
-use dunix_ids::NodeId;
+use dunix_ids::{Ino, NodeId};
 use dunix_placement::{
     Placement, PlacementInput, Tie, Tied, is_short_of_memory, place, settle, stands_out, without,
 };
 use dunix_transport::Mesh;
 use dunix_wire::{
     Topic,
-    load::{LoadEntry, LoadMessage, Probe, Probed},
+    load::{LoadEntry, LoadMessage, PROBED_FILES_MAX, Probe, Probed},
 };
 use std::time::{Duration, Instant};
 
@@ -27,6 +27,10 @@ const TURNOVER: Duration = Duration::from_secs(5);
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Program<'a> {
     pub path: &'a [u8],
+    /// Its number, if that is known.
+    pub file: Option<Ino>,
+    /// The files that it has open, the largest first.
+    pub inputs: &'a [Ino],
     /// Its nice value is above 0.
     pub is_nice: bool,
     pub role: Role,
@@ -93,7 +97,7 @@ impl Drop for Reserved {
 }
 
 impl Load {
-    /// Asks afresh before a program goes where [`Load::place_now`] has said: that peer and another one, a partner's or one that has run it if that seems to have room.
+    /// Asks afresh before a program goes where [`Load::place_now`] has said: that peer and another one, a partner's or one that has read its files if that seems to have room.
     /// Each holds a place for it.
     /// Returns where it is to run, and the place there: here, if neither answers. One that is silent may be dead, and take the program with it.
     pub async fn confirm(
@@ -113,25 +117,32 @@ impl Load {
         is_running: bool,
     ) -> (Placed, Option<Reserved>) {
         let (peers, ties) = (self.peers(program), self.ties(program));
+        let largest = program.inputs.first().copied();
         let mut input = self.input(Wish::Best, program, &peers, &ties);
         if is_running {
             input.own_load = without(input.own_load, input.weights, 0);
         }
         let asked = match place(&input) {
             Placement::Ask([first, second]) => {
-                let tied = ties
-                    .iter()
-                    .filter(|tie| tie.what != Tied::Files)
-                    .map(|tie| tie.node)
+                let reader = largest.and_then(|file| self.shared.lock().habits.reader_of(file));
+                let sent = ties.iter().filter(|tie| tie.what == Tied::Sent).map(|tie| tie.node);
+                let partners = program.partners.iter().map(|(_, node)| *node);
+                let tied = partners
+                    .chain(reader)
+                    .chain(sent)
                     .filter(|node| peers.contains(node) && self.seems_free(*node));
                 let other = tied.chain([first]).find(|node| *node != likely);
                 [likely, other.unwrap_or(second)]
             }
             Placement::On { node, why } => return (Placed { node, why }, None),
         };
-        let (placed, reserved) = self.ask(&input, asked).await;
+        let (placed, reserved) = self.ask(&input, asked, program).await;
         if placed.node != input.own {
-            self.shared.lock().habits.note_sent(program.path, placed.node);
+            let habits = &mut self.shared.lock().habits;
+            habits.note_sent(program.path, placed.node);
+            if let Some(file) = largest {
+                habits.note_input(file, placed.node);
+            }
         }
         (placed, reserved)
     }
@@ -238,7 +249,7 @@ impl Load {
         if node != input.own && !asked.contains(&node) {
             asked[0] = node;
         }
-        let (placed, reserved) = self.ask(&input, asked).await;
+        let (placed, reserved) = self.ask(&input, asked, &Program::default()).await;
         reserved.is_some().then_some((placed, reserved))
     }
 
@@ -321,7 +332,7 @@ impl Load {
             false => state.window.get(node).map(|entry| entry.coordinate),
         };
         let tie = |(what, node)| Tie { what, node, coordinate: coordinate(node) };
-        let caches = state.habits.sent_to(program.path).iter().map(|node| (Tied::Cached, *node));
+        let caches = state.habits.sent_to(program.path).iter().map(|node| (Tied::Sent, *node));
         streams.chain([files]).chain(caches).map(tie).collect()
     }
 
@@ -372,16 +383,16 @@ impl Load {
         Placed { node, why }
     }
 
-    async fn probe(&self, node: NodeId) -> Option<(LoadEntry, Reserved)> {
+    async fn probe(&self, node: NodeId, probe: &Probe) -> Option<(Probed, Reserved)> {
         let mesh = &self.shared.mesh;
         let patience = PROBE_TIME_MAX + mesh.distance(node).unwrap_or_default();
-        let answer = mesh.call(node, Topic::Load, Probe.encode(), patience).await.ok()?;
-        let Some(Probed { load, reservation }) = Probed::try_decode(&answer) else {
+        let answer = mesh.call(node, Topic::Load, probe.encode(), patience).await.ok()?;
+        let Some(probed) = Probed::try_decode(&answer) else {
             tracing::warn!(%node, "a malformed answer to a probe");
             return None;
         };
-        self.shared.lock().window.learn(LoadEntry { node, ..load }, Instant::now());
-        Some((load, Reserved { mesh: mesh.clone(), node, number: reservation }))
+        self.shared.lock().window.learn(LoadEntry { node, ..probed.load }, Instant::now());
+        Some((probed, Reserved { mesh: mesh.clone(), node, number: probed.reservation }))
     }
 
     /// Asks two peers, perhaps one and the same, and gives back the place at whom was not chosen.
@@ -389,15 +400,26 @@ impl Load {
         &self,
         input: &PlacementInput<'_>,
         [a, b]: [NodeId; 2],
+        program: &Program<'_>,
     ) -> (Placed, Option<Reserved>) {
+        let files = program.file.iter().chain(program.inputs).copied();
+        let probe = Probe { files: files.take(PROBED_FILES_MAX).collect() };
         let (of_a, of_b) = match a == b {
-            true => (self.probe(a).await, None),
-            false => tokio::join!(self.probe(a), self.probe(b)),
+            true => (self.probe(a, &probe).await, None),
+            false => tokio::join!(self.probe(a, &probe), self.probe(b, &probe)),
         };
         let answers: Vec<_> = [of_a, of_b].into_iter().flatten().collect();
-        let load =
-            |(load, place): &(LoadEntry, Reserved)| (place.node, Some(self.peer_load(*load)));
-        let (node, why) = settle(input, &answers.iter().map(load).collect::<Vec<_>>());
+        let load = |(it, place): &(Probed, Reserved)| (place.node, Some(self.peer_load(it.load)));
+        let cache = |(it, place): &(Probed, Reserved)| Tie {
+            what: Tied::Cached(it.cached_kib),
+            node: place.node,
+            coordinate: None,
+        };
+        // No guess stands against an answer.
+        let ties = input.ties.iter().filter(|tie| tie.what != Tied::Sent || program.file.is_none());
+        let ties: Vec<_> = ties.copied().chain(answers.iter().map(cache)).collect();
+        let input = PlacementInput { ties: &ties, ..*input };
+        let (node, why) = settle(&input, &answers.iter().map(load).collect::<Vec<_>>());
         let mut places = answers.into_iter().map(|(_, place)| place);
         (Placed { node, why }, places.find(|place| place.node == node))
     }

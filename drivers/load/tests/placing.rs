@@ -3,7 +3,7 @@
 #[path = "../../transport/tests/support/mod.rs"]
 mod support;
 
-use dunix_ids::NodeId;
+use dunix_ids::{Ino, NodeId};
 use dunix_load::{Load, Program, Reason, Role, SampleConfig, Seen, Wish};
 use dunix_transport::{Mesh, keys};
 use dunix_wire::{Topic, load::Probe};
@@ -108,7 +108,25 @@ async fn a_program_goes_where_it_has_been() {
     let (again, other) = (place(b"python3").await, place(b"perl").await);
     runtimes.into_iter().for_each(Runtime::shutdown_background);
     assert_eq!([first, again, other].map(|it| it.node), [3, 3, 2].map(NodeId));
-    assert_eq!(again.why, Reason::Cached { than: NodeId(2) });
+    assert_eq!(again.why, Reason::Sent { than: NodeId(2) });
+}
+
+#[tokio::test]
+async fn a_program_goes_where_its_files_are_cached_and_not_where_they_were() {
+    let segment = Segment::new(3);
+    let processes = [("full", 150), ("without", 0), ("with", 3)];
+    let processes = processes.map(|(name, running)| Processes::new(name, running));
+    let large = |it: &Processes| SampleConfig { cpus_centi: Some(10_000), ..it.config() };
+    let (loads, runtimes) = start(&segment, processes.each_ref().map(large)).await;
+    loads[2].1.set_cache(|file| if file == Ino(7) { 1 << 20 } else { 0 });
+    let place = async |file, inputs| {
+        let program = Program { file: Some(Ino(file)), inputs, ..Program::default() };
+        loads[0].1.confirm(NodeId(2), &program).await.0
+    };
+    let placed = [place(5, &[Ino(6), Ino(7)]).await, place(7, &[]).await, place(5, &[]).await];
+    runtimes.into_iter().for_each(Runtime::shutdown_background);
+    assert_eq!(placed.map(|it| it.node), [3, 3, 2].map(NodeId));
+    assert_eq!(placed[0].why, Reason::Cached { kib: 1024, than: NodeId(2) });
 }
 
 /// The two other nodes are made better so.
@@ -299,7 +317,9 @@ async fn programs_leave_a_busy_node_for_an_idle_one() {
 
     // All three are as busy now. Places that are held make nobody leave who runs.
     for _ in 0..3 {
-        mesh.call(NodeId(3), Topic::Load, Probe.encode(), PATIENCE).await.expect("answered");
+        mesh.call(NodeId(3), Topic::Load, Probe::default().encode(), PATIENCE)
+            .await
+            .expect("answered");
     }
     assert!(loads[2].1.relieve(1, 0, Seen::All).await.is_none());
     drop(children);

@@ -193,7 +193,7 @@ impl Node {
         let parent = self.look(|state| state.table.parent(pid));
         let (node, leaver) = (self.clone(), self.fan_out.join(parent, Instant::now()));
         self.runtime.spawn(async move {
-            let ties = node.ties_of(question.pid, question.host_pid);
+            let ties = node.ties_of(question.pid, question.host_pid, None);
             let confirmed = node.policy.confirm_child(&question, ties).await;
             let as_meant = || (meant, node.policy.departs(question.host_pid, to));
             let (decision, departure) = confirmed.unwrap_or_else(as_meant);

@@ -8,7 +8,7 @@ use dunix_coordination::Store;
 use dunix_guest_abi::doorbell::{
     EXEC_PLACE_LOCAL, EXEC_PLACE_PIN, EXEC_PLACE_POLICY, EXEC_PLACE_SPREAD, LOCK_HOST, OP_LOCK,
 };
-use dunix_ids::{NodeId, ObjectId, Pid, VolumeId};
+use dunix_ids::{Ino, NodeId, ObjectId, Pid, VolumeId};
 use dunix_linux::Errno;
 use dunix_linux::description_locks::{LockAct, PartLock};
 use dunix_placement::{ChildDid, NodeLoad, Tied};
@@ -197,6 +197,10 @@ pub struct Priority {
 pub struct Ties {
     /// That of its working directory.
     pub volume: Option<VolumeId>,
+    /// What it is about to execute, if the tree has that.
+    pub program: Option<Ino>,
+    /// The files of the tree that a shell may have opened for it to read, the largest first.
+    pub inputs: Vec<Ino>,
     /// The nodes that have the pipes, sockets and terminals of its standard streams; those of unmovable partners first.
     pub partners: Vec<(Tied, NodeId)>,
     /// Memory that it holds, MiB, and loses by an exec.

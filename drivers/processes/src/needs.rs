@@ -9,8 +9,13 @@ use dunix_ids::{Ino, Pid};
 use dunix_linux::treatment::processors_of;
 use dunix_placement::Tied;
 use dunix_wire::processes::image::RemoteKind;
+use rustix::fs::{AtFlags, CWD, FileType, StatxFlags, makedev, statx};
 use std::collections::BTreeSet;
+use std::os::fd::BorrowedFd;
 use std::sync::Arc;
+
+/// The descriptors that every shell can redirect, but for the two of output.
+const INPUTS: [i32; 8] = [0, 3, 4, 5, 6, 7, 8, 9];
 
 impl Priority {
     /// That of a thread of the host; the usual one if it is gone.
@@ -25,11 +30,17 @@ impl Priority {
 }
 
 impl Node {
-    /// What a thread of a process uses. Looks into the tree, and may wait for it.
-    pub(crate) fn ties_of(self: &Arc<Node>, pid: Pid, host_tid: u32) -> Boxed<'_, Ties> {
-        let node = self.clone();
-        let look = move || node.find_ties(pid, host_tid);
-        Box::pin(async move { self.runtime.spawn_blocking(look).await.unwrap_or_default() })
+    /// What a thread of a process uses, which may be about to execute a program. Looks into the tree, and may wait for it.
+    pub(crate) fn ties_of(
+        self: &Arc<Node>,
+        pid: Pid,
+        host_tid: u32,
+        exe: Option<BorrowedFd<'_>>,
+    ) -> Boxed<'static, Ties> {
+        let (node, runtime) = (self.clone(), self.runtime.clone());
+        let program = exe.and_then(|exe| self.file_of_tree(exe, "")).map(|(_, ino)| ino);
+        let look = move || Ties { program, ..node.find_ties(pid, host_tid) };
+        Box::pin(async move { runtime.spawn_blocking(look).await.unwrap_or_default() })
     }
 
     fn find_ties(&self, pid: Pid, host_tid: u32) -> Ties {
@@ -54,11 +65,26 @@ impl Node {
         }
         let directory = directory(self, host_tid, "cwd").ok().and_then(|(_, inode)| inode);
         let resident = Status::of(host_tid, self.ids_base).map_or(0, |it| it.resident_bytes);
+        let input = |number| self.file_of_tree(CWD, &format!("/proc/{host_tid}/fd/{number}"));
+        let inputs: BTreeSet<_> = INPUTS.into_iter().filter_map(input).collect();
         Ties {
+            program: None,
+            inputs: inputs.into_iter().rev().map(|(_, ino)| ino).collect(),
             resident_mib: u32::try_from(resident >> 20).unwrap_or(u32::MAX),
             volume: directory.map(|inode| Ino(inode).volume()),
             partners: partners.into_iter().map(|(what, node, _)| (what, node)).collect(),
         }
+    }
+
+    /// Size and number of a plain file of the tree, as the kernel has them: no server is asked.
+    fn file_of_tree(&self, at: BorrowedFd<'_>, path: &str) -> Option<(u64, Ino)> {
+        let flags = AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC;
+        let it =
+            statx(at, path, flags, StatxFlags::TYPE | StatxFlags::INO | StatxFlags::SIZE).ok()?;
+        let device = makedev(it.stx_dev_major, it.stx_dev_minor);
+        let is_plain = FileType::from_raw_mode(it.stx_mode.into()).is_file();
+        (is_plain && self.arena.device_of(it.stx_ino) == Some(device))
+            .then_some((it.stx_size, Ino(it.stx_ino)))
     }
 }
 

@@ -1,4 +1,4 @@
-//! Which programs fork workers, which fork only to execute, and which are over before they could be sent anywhere; and where each was sent.
+//! Which programs fork workers, which fork only to execute, and which are over before they could be sent anywhere; and where each was sent, and each input.
 //!
 //! A shell's child executes or ends within a millisecond or two: to move it first would cost more
 //! than it ever does. A server's or a pool's child works for long, and is best moved before it has
@@ -6,10 +6,12 @@
 
 use alloc::{boxed::Box, collections::BTreeMap, vec::Vec};
 use core::time::Duration;
-use dunix_ids::NodeId;
+use dunix_ids::{Ino, NodeId};
 
 /// Most programs that are remembered; one more starts all of them anew.
 const PROGRAMS_MAX: usize = 1024;
+/// The same of inputs.
+const INPUTS_MAX: usize = 4096;
 /// A worker weighs as much as so many children that were none.
 const WORKER: i8 = 2;
 /// From here on a program's children start away.
@@ -45,6 +47,8 @@ pub enum ChildDid {
 #[derive(Debug, Default)]
 pub struct Habits {
     programs: BTreeMap<Box<[u8]>, Habit>,
+    /// Where the last process went that had a file open.
+    inputs: BTreeMap<Ino, NodeId>,
 }
 
 #[derive(Debug, Default)]
@@ -138,10 +142,24 @@ impl Habits {
         nodes.insert(0, to);
     }
 
-    /// The last nodes that it went to, the latest first. They have read its files, and are not asked whether they still have them.
+    /// The last nodes that it went to, the latest first. They have read its files.
     #[must_use]
     pub fn sent_to(&self, program: &[u8]) -> &[NodeId] {
         self.programs.get(program).map_or(&[], |habit| &habit.sent_to)
+    }
+
+    /// Notes that a process goes to another node with this file open.
+    pub fn note_input(&mut self, file: Ino, to: NodeId) {
+        if self.inputs.len() >= INPUTS_MAX {
+            self.inputs.clear();
+        }
+        self.inputs.insert(file, to);
+    }
+
+    /// The node that is likely to have read it last.
+    #[must_use]
+    pub fn reader_of(&self, file: Ino) -> Option<NodeId> {
+        self.inputs.get(&file).copied()
     }
 
     fn of(&mut self, program: &[u8]) -> &mut Habit {
@@ -225,5 +243,7 @@ mod tests {
             habits.note(&number.to_ne_bytes(), ChildDid::Worked);
         }
         assert!(habits.programs.len() <= PROGRAMS_MAX);
+        (0..=INPUTS_MAX as u64).for_each(|file| habits.note_input(Ino(file), NodeId(2)));
+        assert!(habits.inputs.len() <= INPUTS_MAX);
     }
 }

@@ -63,9 +63,9 @@ pub struct Weights {
     pub unmovable_streams: u32,
     /// The same of a round trip to the node that has the files, for which a program waits.
     pub files_ms_centi: u32,
-    /// How much dearer than another a peer may be where the program's own files are likely to be cached.
+    /// How much dearer than another a peer may be where the program's files are cached, beside the price of what need not be fetched.
     pub cached_centi: u32,
-    /// The price of each GiB of memory that has to go along.
+    /// The price of each GiB of memory that has to go along, and of the first GiB of files that have to be fetched.
     pub gib_centi: u32,
     /// The same of each per cent of the time in which somebody at a node waits for memory.
     pub pressure_centi: u32,
@@ -150,8 +150,10 @@ pub enum Tied {
     Unmovable,
     /// The other end of any other pipe or socket.
     Stream,
-    /// The cache of a node that has [run it lately](Habits::sent_to), with its text and its libraries. It is of no use from elsewhere.
-    Cached,
+    /// So many KiB of its program and open files that a node says it has cached. They are of no use from elsewhere.
+    Cached(u32),
+    /// The same as a guess: it was [sent there lately](Habits::sent_to).
+    Sent,
 }
 
 /// What the user or the lab wants.
@@ -246,7 +248,7 @@ pub fn settle(
 ) -> (NodeId, Reason) {
     let (node, why) = best(input, answers);
     if let Some(cached) = cached_instead(input, answers, node) {
-        return (cached, Reason::Cached { than: node });
+        return cached;
     }
     let (by_load, _) = best(&PlacementInput { ties: &[], ..*input }, answers);
     if by_load == node {
@@ -259,22 +261,31 @@ pub fn settle(
     }
 }
 
-/// A peer that may have the program's files, is worth leaving for as well, and is little worse than the one chosen. Caches make nobody leave.
+/// A peer that has over twice as much of the program's files as the one chosen, is worth leaving for as well, and is little worse. Caches make nobody leave.
 fn cached_instead(
     input: &PlacementInput<'_>,
     answers: &[(NodeId, Option<NodeLoad>)],
-    chosen: NodeId,
-) -> Option<NodeId> {
-    let is_cached =
-        |node| input.ties.iter().any(|tie| (tie.what, tie.node) == (Tied::Cached, node));
-    if chosen == input.own || is_cached(chosen) {
+    than: NodeId,
+) -> Option<(NodeId, Reason)> {
+    const KIB_OF_GIB: u64 = 1 << 20;
+    if than == input.own {
         return None;
     }
+    let ties_at = |node| input.ties.iter().filter(move |tie| tie.node == node).map(|tie| tie.what);
+    let told = |what| if let Tied::Cached(kib) = what { Some(kib) } else { None };
+    let kib_at = |node| ties_at(node).find_map(told).filter(|kib| *kib > 0);
+    // A guess is the least that a node can have.
+    let has =
+        |node| kib_at(node).map_or(ties_at(node).any(|it| it == Tied::Sent).into(), u64::from);
     let cost_at = |node| Some(cost(input, node, &answers.iter().find(|it| it.0 == node)?.1?));
-    let cached: Vec<_> = answers.iter().copied().filter(|(node, _)| is_cached(*node)).collect();
-    let (node, (is_short, price)) = (best(input, &cached).0, cost_at(chosen)?);
-    let is_near = cost_at(node)? < (is_short, price + u64::from(input.weights.cached_centi));
-    (node != input.own && is_near).then_some(node)
+    let more: Vec<_> = answers.iter().copied().filter(|it| has(it.0) > 2 * has(than)).collect();
+    let (node, (is_short, price)) = (best(input, &more).0, cost_at(than)?);
+    let spared = has(node).saturating_sub(has(than)).min(KIB_OF_GIB);
+    let Weights { cached_centi, gib_centi, .. } = input.weights;
+    let worth = u64::from(cached_centi) + spared * u64::from(gib_centi) / KIB_OF_GIB;
+    let is_near = cost_at(node)? < (is_short, price + worth);
+    let why = kib_at(node).map_or(Reason::Sent { than }, |kib| Reason::Cached { kib, than });
+    (node != input.own && is_near).then_some((node, why))
 }
 
 fn best(input: &PlacementInput<'_>, answers: &[(NodeId, Option<NodeLoad>)]) -> (NodeId, Reason) {
@@ -329,7 +340,7 @@ fn price(tie: &Tie, here: &Coordinate, weights: Weights) -> u64 {
         Tied::Files => (0, weights.files_ms_centi),
         Tied::Unmovable => streams(weights.unmovable_streams),
         Tied::Stream => streams(1),
-        Tied::Cached => (0, 0),
+        Tied::Cached(_) | Tied::Sent => (0, 0),
     };
     let way = tie.coordinate.map(|there| distance(here, &there)).unwrap_or_default();
     u64::from(flat) + u64::try_from((way * of_ms).as_millis()).unwrap_or(u32::MAX.into())

@@ -19,7 +19,8 @@ pub enum Reason {
     NobodyAnswered { load: NodeLoad },
     Nearer { than: NodeId },
     Unmovable { than: NodeId },
-    Cached { than: NodeId },
+    Cached { kib: u32, than: NodeId },
+    Sent { than: NodeId },
 }
 
 impl fmt::Display for Reason {
@@ -36,7 +37,14 @@ impl fmt::Display for Reason {
             Reason::Unmovable { than } => {
                 write!(f, "its terminal or dunix run, which cannot move, is nearer than to {than}")
             }
-            Reason::Cached { than } => {
+            Reason::Cached { kib, than } => {
+                let (count, unit) = if *kib < 1024 { (*kib, "KiB") } else { (kib / 1024, "MiB") };
+                write!(
+                    f,
+                    "{count} {unit} of its program and open files were cached there; else it would be {than}"
+                )
+            }
+            Reason::Sent { than } => {
                 write!(
                     f,
                     "its program was sent there lately, and may be cached; else it would be {than}"

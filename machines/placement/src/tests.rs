@@ -198,13 +198,30 @@ fn a_partner_that_cannot_move_draws_more_than_one_that_can() {
 }
 
 #[test]
+fn a_cache_is_worth_more_the_more_it_spares() {
+    let with = |kib: [u32; 2], runnable| {
+        let tie = |node, kib| Tie { what: Tied::Cached(kib), node: NodeId(node), coordinate: None };
+        let ties = [tie(1, kib[0]), tie(3, kib[1])];
+        let input = PlacementInput { ties: &ties, ..input(&PEERS, Wish::Best, load(64, 32)) };
+        settle(&input, &[(NodeId(1), Some(load(8, 32))), (NodeId(3), Some(load(runnable, 32)))])
+    };
+    let (node, why) = with([100, 5000], 10);
+    let words = "4 MiB of its program and open files were cached there; else it would be n1";
+    assert_eq!((node, &*why.to_string()), (NodeId(3), words));
+    assert_eq!(with([3000, 5000], 10).0, NodeId(1), "both have much of it");
+    assert_eq!(with([0, 5000], 20).0, NodeId(1));
+    assert_eq!(with([0, 1 << 20], 20).0, NodeId(3));
+    assert_eq!(with([0, u32::MAX], 30).0, NodeId(1), "one GiB counts");
+}
+
+#[test]
 fn a_node_that_has_run_the_program_gets_it_unless_it_is_much_busier() {
-    let ties = [Tie { what: Tied::Cached, node: NodeId(3), coordinate: None }];
+    let ties = [Tie { what: Tied::Sent, node: NodeId(3), coordinate: None }];
     let input = PlacementInput { ties: &ties, ..input(&PEERS, Wish::Best, load(64, 32)) };
     let with = |runnable| {
         settle(&input, &[(NodeId(1), Some(load(8, 32))), (NodeId(3), Some(load(runnable, 32)))])
     };
-    assert_eq!(with(10), (NodeId(3), Reason::Cached { than: NodeId(1) }));
+    assert_eq!(with(10), (NodeId(3), Reason::Sent { than: NodeId(1) }));
     assert_eq!(with(12).0, NodeId(1));
     let step =
         PlacementInput { weights: Weights::DEFAULT.reluctant(), own_load: load(2, 1), ..input };

@@ -1,7 +1,7 @@
 //! Where images run: the load driver's decisions for the process driver.
 
-use dunix_files::Volumes;
-use dunix_ids::NodeId;
+use dunix_files::{Files, Volumes};
+use dunix_ids::{NodeId, VolumeId};
 use dunix_load::{Load, Placed, Program, Role, Seen, Wish};
 use dunix_processes::{
     Boxed, ChildDid, ChildQuestion, Decision, Departure, EndedRun, NodeLoad, PlaceQuestion,
@@ -21,6 +21,14 @@ impl ByLoad {
     pub(super) fn new(node: NodeId, load: Load, volumes: Volumes, spread: bool) -> ByLoad {
         ByLoad { node, load, volumes, spread }
     }
+}
+
+/// Has peers told what this node has cached of the files that they ask about.
+pub(super) fn tell_of_caches(load: &Load, tree: Option<Files>, volumes: Volumes) {
+    load.set_cache(move |ino| match &tree {
+        Some(tree) if ino.volume() == VolumeId::TREE => tree.cached_bytes(ino),
+        _ => volumes.cached_bytes(ino),
+    });
 }
 
 fn here(why: &str) -> Decision {
@@ -48,7 +56,8 @@ impl ByLoad {
     fn tied<'a>(&self, program: Program<'a>, ties: &'a Ties) -> Program<'a> {
         let files = ties.volume.and_then(|volume| self.volumes.node_of(volume));
         let memory_mib = if program.has_begun() { ties.resident_mib } else { 0 };
-        Program { files, partners: &ties.partners, memory_mib, ..program }
+        let (file, inputs) = (ties.program, &ties.inputs);
+        Program { file, inputs, files, partners: &ties.partners, memory_mib, ..program }
     }
 
     fn decision(&self, placed: Placed) -> Decision {

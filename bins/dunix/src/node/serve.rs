@@ -230,6 +230,7 @@ async fn serve_node(start: Start) -> Result<End> {
     let names = Names::start(mesh.clone(), config.node, ports)?;
     let runtime = tokio::runtime::Handle::current();
     let volumes = Volumes::start(&mesh, config.node);
+    super::place::tell_of_caches(&load, tree.clone(), volumes.clone());
     let calls =
         GuestCalls::new(names.clone(), locks.clone(), runtime, tree.clone(), volumes.clone());
     let calls = Arc::new(calls);

@@ -99,6 +99,45 @@ fn placement_goes_by_nice_and_affinity() {
     assert_eq!(nice, [true, false, true, true]);
 }
 
+/// Of two idle nodes a program takes the one that has read its input since that was changed, and `dunix explain` says so.
+#[test]
+fn a_program_goes_where_its_input_is_cached() {
+    const COMPUTES: &str = "while :; do :; done";
+    const READS: &str = "exec sh -c 'echo $$; read end <&3' 3<&0 < /input";
+    let Some(mut lab) = start("caches", WAITS) else { return };
+    let run = |how: &[&str], script: &str| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_dunix"));
+        command.args(["--fabric", &lab.name, "run"]).args(how).args(["--", "sh", "-c", script]);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap()
+    };
+    let explained = || {
+        let (mut reader, mut pid) = (run(&[], READS), String::new());
+        BufReader::new(reader.stdout.take().unwrap()).read_line(&mut pid).unwrap();
+        let said = lab.ask(&["explain", pid.trim_end()]);
+        reader.wait().unwrap();
+        said
+    };
+    // It goes by a sample of who is runnable, as above.
+    let drawn =
+        || (0..5).map(|_| explained()).filter(|it| it.contains("8 MiB of its program")).count();
+    let write = |script| lab.ask(&["run", "--local", "sh", "-c", script]);
+    write("head -c 8M /dev/zero > /input");
+    lab.ask(&["run", "--node", "n3", "cksum", "/input"]);
+    let mut guests: Vec<Child> = (0..3).map(|_| run(&["--local"], COMPUTES)).collect();
+    let computing = || listed(&lab.name, COMPUTES, "cpu_ms").into_values().filter(|ms| *ms > 100);
+    assert!(wait_until(Duration::from_secs(30), || computing().count() == 3));
+    let cached = drawn();
+    write("echo more >> /input");
+    let changed = drawn();
+    for guest in &mut guests {
+        guest.kill().unwrap();
+        guest.wait().unwrap();
+    }
+    lab.input.write_all(b"0\n").unwrap();
+    assert_eq!(lab.end(), 0);
+    assert!(cached >= 3 && changed == 0, "{cached} and {changed} of five");
+}
+
 /// Children that execute nothing stay while a CPU is free. From a full node they are sent when they are made, or seen to work.
 #[test]
 #[ignore = "takes all processors: part of `cargo xtask test --full`"]

@@ -348,6 +348,9 @@ impl Errand {
             let held = &mut *self.mount.held();
             if let Some((ino, effect)) = self.effect {
                 held.sizes.note_effect(ino, effect, payload.len() as u64, recalled);
+                if let (Effect::Reads { offset, .. }, false) = (effect, self.reply.is_uncached()) {
+                    held.opens.note_fill(ino, offset, payload.len() as u64);
+                }
             }
             if let (FileReply::Attr(attr, _), true) = (&mut *reply, self.reply.is_binding()) {
                 if recalled && !self.cuts {

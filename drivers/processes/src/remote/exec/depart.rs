@@ -111,13 +111,14 @@ impl Node {
         self.note_executing_away(caller.pid, true);
         let node = self.clone();
         self.runtime.spawn(async move {
-            let (destination, _place) = match node.confirm(destination, &question, caller).await {
-                Ok(confirmed) => confirmed,
-                Err(why) => {
-                    node.note_executing_away(caller.pid, false);
-                    return node.exec_here(call, ticket, why);
-                }
-            };
+            let (destination, _place) =
+                match node.confirm(destination, &question, caller, &ticket).await {
+                    Ok(confirmed) => confirmed,
+                    Err(why) => {
+                        node.note_executing_away(caller.pid, false);
+                        return node.exec_here(call, ticket, why);
+                    }
+                };
             let Destination { node: to, must, .. } = destination;
             let gone = node.go(&destination, caller, &call, &request, &ticket).await;
             match gone {
@@ -142,11 +143,13 @@ impl Node {
         meant: Destination,
         question: &PlaceQuestion,
         Caller { pid, host_tid, .. }: Caller,
+        ticket: &Ticket,
     ) -> Result<(Destination, Option<Departure>), String> {
         if meant.must {
             return Ok((meant, None));
         }
-        match self.policy.confirm(question, meant.node, self.ties_of(pid, host_tid)).await {
+        let ties = self.ties_of(pid, host_tid, ticket.exe.held());
+        match self.policy.confirm(question, meant.node, ties).await {
             None => Ok((meant, None)),
             Some((Decision { placement: Placement::At(node), why }, place)) if node != self.id => {
                 Ok((Destination { node, must: false, why }, Some(place)))
