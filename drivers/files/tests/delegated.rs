@@ -57,6 +57,41 @@ fn who_is_alone_with_a_file_asks_little() {
     });
 }
 
+/// The kernel drops a file's pages at each mmap(2) by a descriptor that may write.
+#[test]
+fn what_is_mapped_again_and_again_is_not_fetched_each_time() {
+    const MAPS: &str = "
+import mmap, os, sys
+own = os.open('m2/f', os.O_RDWR)
+def check(byte, times):
+    for _ in range(times):
+        with mmap.mmap(own, 0, prot=mmap.PROT_READ) as mapped: assert mapped[:] == byte * (1 << 20)
+check(b'a', 10 if sys.argv[1:] else 50)
+for writer, byte in [('m3/f', b'b'), ('m2/f', b'c'), ('m1/f', b'd')] if sys.argv[1:] else []:
+    with open(writer, 'r+b', 0) as file: file.write(byte * (1 << 20))
+    check(byte, 20)
+    with open(writer, 'r+b', 0) as file, mmap.mmap(file.fileno(), 0) as mapped: mapped[:] = byte.upper() * (1 << 20)
+    check(byte.upper(), 2)
+";
+    with_three("what_is_mapped_again_and_again_is_not_fetched_each_time", |fabric| {
+        let maps = |how| {
+            let script = format!("python3 - {how} <<'END'{MAPS}END");
+            shell(fabric.mounts[0].parent().expect("their folder"), &script)
+        };
+        // As a node's. Where that cannot be set, reads are small.
+        shell(
+            &fabric.mounts[1],
+            "echo 512 > /sys/class/bdi/$(stat -c %Hd:%Ld .)/read_ahead_kb || :",
+        );
+        fs::write(fabric.at(0, "f"), vec![b'a'; 1 << 20]).expect("write");
+        let before = fabric.nodes.calls();
+        maps("");
+        let calls = fabric.nodes.calls() - before;
+        assert!(calls < 100, "{calls} calls for 50 mappings");
+        maps("while others write");
+    });
+}
+
 /// All that a write changes, but for the blocks, and what other changes do.
 fn shown(file: &File) -> impl PartialEq + std::fmt::Debug + use<> {
     let it = file.metadata().expect("stat");

@@ -4,8 +4,9 @@
 //! the end, that is known; nothing is here only, so that any block may go.
 
 use dunix_ids::Ino;
+use dunix_wire::files::PAYLOAD_BYTES_MAX;
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, VecDeque},
     ops::{Range, RangeBounds},
 };
 
@@ -15,8 +16,10 @@ const BLOCK: u64 = BLOCK_BYTES as u64;
 const BYTES_MAX: usize = 32 << 20;
 /// What a block takes beside its bytes, about.
 const BLOCK_EXTRA_BYTES: usize = 128;
-/// What is read or written in larger pieces is not kept: a question weighs little beside them.
+/// What is read or written in larger pieces is not kept at once: a question weighs little beside them.
 const PIECE_BYTES_MAX: usize = 128 << 10;
+/// So many reads of such pieces are remembered. A file that takes more would only drive out others.
+const PASSED_MAX: usize = 32;
 
 #[derive(Default)]
 pub(super) struct Blocks {
@@ -28,17 +31,29 @@ pub(super) struct Blocks {
     ends: BTreeMap<Ino, u64>,
     /// The block that went last.
     hand: Option<(Ino, u64)>,
-}
-
-/// What to ask the authority for, so that whole blocks come; `None`: it is too much to keep.
-pub(super) fn around(offset: u64, size: u32) -> Option<(u64, u32)> {
-    let first = offset - offset % BLOCK;
-    let end = offset.checked_add(size.into())?.checked_next_multiple_of(BLOCK)?;
-    let is_kept = size as usize <= PIECE_BYTES_MAX && i64::try_from(end).is_ok();
-    is_kept.then_some((first, u32::try_from(end - first).ok()?))
+    /// What was read last and not kept, the oldest first.
+    passed: VecDeque<(Ino, Range<u64>)>,
 }
 
 impl Blocks {
+    /// What to ask the authority for, so that whole blocks come; `None`: it is too much to keep, unless it is read again soon.
+    /// So it is by a kernel that drops a file's pages at each mmap(2), as for all who go past them (`fuse_file_mmap`).
+    pub(super) fn around(&mut self, ino: Ino, offset: u64, size: u32) -> Option<(u64, u32)> {
+        let read = offset..offset.checked_add(size.into())?;
+        let (first, end) = (offset - offset % BLOCK, read.end.checked_next_multiple_of(BLOCK)?);
+        let overlaps =
+            |it: &(Ino, Range<u64>)| it.0 == ino && it.1.start < read.end && offset < it.1.end;
+        if size as usize > PIECE_BYTES_MAX && !self.passed.iter().any(overlaps) {
+            if self.passed.len() == PASSED_MAX {
+                self.passed.pop_front();
+            }
+            self.passed.push_back((ino, read));
+            return None;
+        }
+        let fits = end - first <= PAYLOAD_BYTES_MAX as u64 && i64::try_from(end).is_ok();
+        fits.then_some((first, u32::try_from(end - first).ok()?))
+    }
+
     /// Reads `size` bytes, or fewer up to the end of the file; `None`: not all are here.
     pub(super) fn read(&self, ino: Ino, offset: u64, size: u32) -> Option<Vec<u8>> {
         let left = self.ends.get(&ino).map_or(u64::MAX, |end| end.saturating_sub(offset));
@@ -54,7 +69,7 @@ impl Blocks {
         Some(data)
     }
 
-    /// Takes what the authority has answered when it was asked for what is [`around`] something.
+    /// Takes what the authority has answered when it was asked for what is [around](Blocks::around) something.
     pub(super) fn fill(&mut self, ino: Ino, (offset, size): (u64, u32), data: &[u8]) {
         if data.len() < size as usize && (offset == 0 || !data.is_empty()) {
             self.ends.insert(ino, offset + data.len() as u64);
@@ -167,6 +182,16 @@ mod tests {
         assert_eq!(blocks.read(FILE, 2 * BLOCKS_MAX as u64 * BLOCK - 1, 9), Some(vec![1]));
     }
 
+    #[test]
+    fn large_reads_are_kept_only_if_they_come_again_soon() {
+        const LARGE: u32 = 500_000;
+        let mut blocks = Blocks::default();
+        let mut is_kept =
+            |piece| blocks.around(FILE, piece as u64 * u64::from(LARGE), LARGE).is_some();
+        assert!(!(0..=PASSED_MAX).chain(0..=PASSED_MAX).any(&mut is_kept));
+        assert!(is_kept(PASSED_MAX));
+    }
+
     proptest! {
         #[test]
         fn what_is_read_is_what_the_file_has(
@@ -183,7 +208,7 @@ mod tests {
                 } else if let Some(data) = blocks.read(FILE, offset.into(), size) {
                     prop_assert!(data == part(&file, (offset.into(), size)));
                 } else {
-                    let asked = around(offset.into(), size).expect("little");
+                    let asked = blocks.around(FILE, offset.into(), size).expect("little");
                     blocks.fill(FILE, asked, &part(&file, asked));
                     let is_within = (offset as usize) < file.len();
                     prop_assert!(!is_within || blocks.read(FILE, offset.into(), size).is_some());

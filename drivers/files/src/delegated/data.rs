@@ -2,7 +2,7 @@
 //!
 //! Invariant: blocks are kept only of what the authority has answered while this node had the file to itself and did not change it.
 
-use super::{Delegated, Directory, Turn, blocks, file::OpenFile, prefetched::disturbed};
+use super::{Delegated, Directory, Turn, file::OpenFile, prefetched::disturbed};
 use crate::{
     held::changes,
     mapped::{cuts, data_of},
@@ -141,7 +141,8 @@ impl Delegated {
         disturbed(&request).for_each(|ino| self.prefetched.races.enter(ino));
         let mut wanted = None;
         if let FileRequest::Read { ino, offset, size } = &mut request
-            && let Some(around) = blocks::around(*offset, *size).filter(|_| self.is_kept(*ino))
+            && self.is_kept(*ino)
+            && let Some(around) = self.blocks.around(*ino, *offset, *size)
         {
             wanted = Some((*offset, *size));
             (*offset, *size) = around;
