@@ -62,9 +62,17 @@ def make_size():
 def look_size():
     fd = os.open("large", os.O_RDONLY)
     print(os.fstat(fd).st_size, os.fstat(fd).st_blocks < 1024, os.pread(fd, 4, 0), os.pread(fd, 9, FAR - 4))
-    print(os.lseek(fd, 1 << 30, os.SEEK_DATA) >> 24, os.lseek(fd, FAR, os.SEEK_HOLE), mmap.mmap(fd, 1, prot=mmap.PROT_READ, offset=FAR)[:])
+    print(os.lseek(fd, FAR, os.SEEK_HOLE), mmap.mmap(fd, 1, prot=mmap.PROT_READ, offset=FAR)[:])
     copy = os.open("copy", os.O_RDWR | os.O_CREAT)
     print(os.copy_file_range(fd, copy, 9, FAR - 1, FAR), os.pread(copy, 9, FAR - 1))
+
+
+def make_holes():
+    os.pwrite(os.open("large", os.O_WRONLY | os.O_CREAT), b"far", FAR)
+
+
+def look_holes():
+    print(os.lseek(os.open("large", os.O_RDONLY), 1 << 30, os.SEEK_DATA) >> 24)
 
 
 def make_entries():
@@ -87,7 +95,8 @@ def make_links():
 
 
 def look_links():
-    print(os.stat("64999").st_nlink, read("64999"), tried(os.link, "0", "more"))
+    print(tried(os.link, "0", "more") or os.unlink("more") or "no limit")
+    print(os.stat("64999").st_nlink, read("64999"))
     for number in range(1, 65_000):
         os.unlink(str(number))
     print(os.stat("0").st_nlink, os.listdir())

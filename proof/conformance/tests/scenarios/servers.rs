@@ -41,14 +41,14 @@ const ON_SERVERS: [&str; 11] = [
 ];
 
 /// A server of a directory that speaks 9P (diod), ended when dropped.
-struct Server {
+pub(super) struct Server {
     process: Child,
     address: String,
     shared: Scratch,
 }
 
 impl Server {
-    fn start() -> Result<Server, String> {
+    pub(super) fn start() -> Result<Server, String> {
         let shared = Scratch::new()?;
         let export = shared.path().join("files");
         fs::create_dir(&export).map_err(|error| error.to_string())?;
@@ -68,7 +68,7 @@ impl Server {
         Ok(server)
     }
 
-    fn source(&self) -> [String; 4] {
+    pub(super) fn source(&self) -> [String; 4] {
         let export = self.shared.path().join("files").display().to_string();
         ["--9p".to_owned(), self.address.clone(), "--export".to_owned(), export]
     }
