@@ -237,7 +237,10 @@ impl Keeper {
         }
         if self.nursery.as_ref().is_some_and(|nursery| nursery.pid() == pid) {
             self.nursery = self.nursery.take().filter(|_| !ended);
-            return Ok(None);
+            // A kill may have been for want of memory, and would be put down to another.
+            if !matches!(change, Change::Killed { .. }) {
+                return Ok(None);
+            }
         }
         let change = change.into();
         self.say(&Report::Changed { pid, uid, change, usage })?;
