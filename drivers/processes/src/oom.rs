@@ -41,7 +41,8 @@ impl OomKills {
         Witness { kills: self, heard: self.victims.subscribe(), before: self.count() }
     }
 
-    fn count(&self) -> u64 {
+    /// How many there have been.
+    pub(crate) fn count(&self) -> u64 {
         let mut bytes = [0; EVENTS_BYTES];
         let read = self.events.as_ref().and_then(|events| events.read_at(&mut bytes, 0).ok());
         let text = String::from_utf8_lossy(&bytes[..read.unwrap_or(0)]);
@@ -69,6 +70,11 @@ pub(crate) struct Witness<'a> {
 }
 
 impl Witness<'_> {
+    /// Whether there are any, or have been since the [count](OomKills::count) was `earlier`.
+    pub(crate) fn knows_any(&self, earlier: Option<u64>) -> bool {
+        self.kills.count() > earlier.unwrap_or(self.before)
+    }
+
     /// Waits only if there are any: their memory is gone before their ends are reported.
     pub(crate) async fn victims(mut self) -> Vec<Pid> {
         let (deadline, mut victims) = (Instant::now() + END_WAIT, Vec::new());

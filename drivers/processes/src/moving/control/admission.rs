@@ -25,8 +25,20 @@ impl Promised {
         if bytes <= left {
             return Ok(room);
         }
-        let mib = |bytes: u64| u32::try_from(bytes >> 20).unwrap_or(u32::MAX);
         Err(Refusal::LittleMemory { needed_mib: mib(bytes), free_mib: mib(left) })
+    }
+}
+
+fn mib(bytes: u64) -> u32 {
+    u32::try_from(bytes >> 20).unwrap_or(u32::MAX)
+}
+
+/// The refusal of processes that need so many bytes, if somebody was killed for want of memory while they were made ready. That may have been a host
+/// process of theirs, whose end shows as any failure of the host, or as their own.
+pub(super) fn for_want_of_memory(refusal: Refusal, bytes: u64) -> Refusal {
+    match refusal.name() {
+        "host" | "ended" => Refusal::LittleMemory { needed_mib: mib(bytes).max(1), free_mib: 0 },
+        _ => refusal,
     }
 }
 

@@ -1,5 +1,6 @@
 //! The target's task of one move: makes the processes ready, then does what it is ordered.
 
+use super::admission::for_want_of_memory;
 use super::handover::Order;
 use super::source::micros;
 use crate::apart::SideBySide;
@@ -57,27 +58,34 @@ impl Node {
         let Package { members, frozen_micros, if_welcome, given_up, pattern, .. } = package;
         let records: Vec<ProcessRecord> =
             members.iter().map(|member| member.record.clone()).collect();
+        let (oom_kills, mut needed) = (self.oom_kills_before(id), 0);
         let prepared = async {
             if if_welcome && !self.policy.takes_programs(self.id) {
                 // Whoever sends them has not heard of that yet.
                 Err(Refusal::TargetFull)
             } else {
-                self.prepare_all((id, from), members, pattern, &mut orders).await
+                self.prepare_all((id, from), members, pattern, (&mut orders, &mut needed)).await
             }
         };
         let (prepared, witness) =
             tokio::join!(biased; prepared, async { self.oom_kills.witness() });
         self.forget_laid(id);
+        let fail = |mut refusal| {
+            if witness.knows_any(oom_kills) {
+                refusal = for_want_of_memory(refusal, needed);
+            }
+            self.advance_move(Input::Failed { id, refusal });
+        };
         let (arrivals, objects) = match prepared {
             Ok(prepared) => prepared,
-            Err(refusal) => return self.advance_move(Input::Failed { id, refusal }),
+            Err(refusal) => return fail(refusal),
         };
         self.advance_move(Input::Ready { id });
         // Else the arrivals are dropped, and with them the host processes.
         if orders.is_to_adopt().await {
             let pids: Vec<Pid> = records.iter().map(|record| record.pid).collect();
             let taken_in = self.take_in((id, from), records, arrivals, (&objects, given_up));
-            let Some(arriving) = taken_in.await else { return };
+            let Ok(arriving) = taken_in.await.map_err(fail) else { return };
             let frozen_micros = frozen_micros.saturating_add(micros(came.elapsed()));
             arriving.iter().for_each(Arriving::ask_for_rest);
             for &pid in &pids {
@@ -103,18 +111,20 @@ impl Node {
     }
 
     /// Makes all processes of a move ready, side by side. If one cannot be, none is. Of a lone one the source hears a little before (decision 0081).
+    /// `needed` is set to the bytes that they hold.
     async fn prepare_all(
         self: &Arc<Node>,
         (id, from): (MoveId, NodeId),
         members: Vec<Member>,
         pattern: Option<MoveId>,
-        orders: &mut Orders,
+        (orders, needed): (&mut Orders, &mut u64),
     ) -> Result<(Vec<Arrival>, Arc<Made>), Refusal> {
         for member in &members {
             self.after_last_stay(member.record.pid).await.map_err(refusal_of)?;
         }
         let decoded = members.iter().map(|member| decode::<ResidentImage>(&member.image));
         let images = decoded.collect::<Result<Vec<_>, _>>().map_err(|_| Refusal::Protocol)?;
+        *needed = images.iter().map(|image| image.held_bytes).fold(0, u64::saturating_add);
         let (Some(first), Some(asked)) = (images.first(), members.first()) else {
             return Err(Refusal::Protocol);
         };
@@ -166,9 +176,9 @@ impl Node {
         records: Vec<ProcessRecord>,
         mut arrivals: Vec<Arrival>,
         (objects, given_up): (&Made, Vec<(u64, u32)>),
-    ) -> Option<Vec<Arriving>> {
+    ) -> Result<Vec<Arriving>, Refusal> {
         let pids: Vec<Pid> = records.iter().map(|record| record.pid).collect();
-        let adopted = self.with(|state, now| {
+        self.with(|state, now| {
             if state.is_shutting_down {
                 return Err(Refusal::ShuttingDown);
             }
@@ -188,11 +198,7 @@ impl Node {
                 }
             }
             Ok(())
-        });
-        if let Err(refusal) = adopted {
-            self.advance_move(Input::Failed { id, refusal });
-            return None;
-        }
+        })?;
         self.settle_effects();
         let closed = self.homes.take_all_back(given_up, from);
         objects.publish().await;
@@ -206,7 +212,7 @@ impl Node {
             self.note(pid, format!("came from {from} while it ran, with {bytes} bytes"));
         }
         self.advance_move(Input::Adopted { id, bytes, is_whole: false });
-        Some(arriving)
+        Ok(arriving)
     }
 }
 

@@ -245,13 +245,16 @@ pub(crate) struct Laid {
     pub(super) draft: Arc<DraftImage>,
     /// When its node was last heard of it.
     since: Instant,
+    /// How many had been killed here for want of memory when it was made for a move.
+    oom_kills: Option<u64>,
 }
 
 impl Laid {
     /// A shell that has all of a draft. None of its pages count as having come for it.
     pub(super) fn new(shell: Shell, draft: Arc<DraftImage>) -> Laid {
         let mappings = draft.mappings.clone();
-        Laid { shell, mappings, bytes: 0, is_filled: false, draft, since: Instant::now() }
+        let since = Instant::now();
+        Laid { shell, mappings, bytes: 0, is_filled: false, draft, since, oom_kills: None }
     }
 
     /// All of its pages are going to be there before it runs.
@@ -408,9 +411,9 @@ impl Node {
             let model = model.ok_or_else(|| host(Errno::STALE, "finding a draft's model"))?;
             draft.pages.extend(alike::copy(&model.pages, &runs).ok_or(Refusal::Protocol)?);
         }
-        let draft = Arc::new(draft);
+        let (draft, oom_kills) = (Arc::new(draft), Some(self.oom_kills.count()));
         let shell = self.lay_out(from, id, draft.clone()).await?;
-        Ok(Laid { bytes, ..Laid::new(shell, draft) })
+        Ok(Laid { bytes, oom_kills, ..Laid::new(shell, draft) })
     }
 
     /// Makes a shell that has all of a draft.
@@ -480,6 +483,12 @@ impl Node {
             self.run_script(&shell.hall, FIRST, script, &Particulars::default()).await?;
         }
         mappings::check_mapped(self, shell.hall.host_pid, &mappings)
+    }
+
+    /// How many had been killed for want of memory before anything was made ready for a move.
+    pub(crate) fn oom_kills_before(&self, id: MoveId) -> Option<u64> {
+        let laid = lock(&self.laid);
+        laid.iter().filter(|((of, _), _)| *of == id).filter_map(|(_, laid)| laid.oom_kills).min()
     }
 
     /// What was made ready for a process; dropped, it is no more.
