@@ -1,10 +1,11 @@
 //! Fault points, for tests: with `DUNIX_FAULT=commit.after` in its environment a daemon ends there as by SIGKILL.
 //!
 //! With `:pause` behind the point it says that it is there and stands still for a while, in which a test may cut its cable.
-//! So do its other threads meanwhile, at whatever point they reach.
+//! So do its other threads meanwhile, at whatever point they reach. With `:stop` it stops as by SIGSTOP when it first gets there, until a test
+//! has it go on.
 
 use rustix::process::{Signal, getpid, kill_process};
-use std::sync::{LazyLock, Mutex};
+use std::sync::{LazyLock, Mutex, Once};
 use std::time::Duration;
 
 /// The variable that names the point.
@@ -16,17 +17,25 @@ const PAUSE: Duration = Duration::from_secs(15);
 pub fn reach(name: &str, when: &str) {
     static WANTED: LazyLock<Option<String>> = LazyLock::new(|| std::env::var(VARIABLE).ok());
     static STANDING: Mutex<()> = Mutex::new(());
+    static STOPPED: Once = Once::new();
     let Some(wanted) = WANTED.as_deref() else { return };
     let _standing = STANDING.lock();
-    let paused = wanted.strip_suffix(":pause");
-    if paused.unwrap_or(wanted).split_once('.') != Some((name, when)) {
+    let (point, how) = wanted.split_once(':').unwrap_or((wanted, ""));
+    if point.split_once('.') != Some((name, when)) {
         return;
     }
-    if let Some(point) = paused {
-        eprintln!("dunix: {VARIABLE}: at {point}");
-        std::thread::sleep(PAUSE);
-    } else {
-        // Everybody may signal himself.
-        let _ = kill_process(getpid(), Signal::KILL);
+    match how {
+        "pause" => {
+            eprintln!("dunix: {VARIABLE}: at {point}");
+            std::thread::sleep(PAUSE);
+        }
+        "stop" => STOPPED.call_once(|| {
+            // SAFETY: raise takes a plain number, and this signal has no handler. After kill(2) this thread might go on for a while.
+            unsafe { libc::raise(libc::SIGSTOP) };
+        }),
+        _ => {
+            // Everybody may signal himself.
+            let _ = kill_process(getpid(), Signal::KILL);
+        }
     }
 }

@@ -1,11 +1,15 @@
 //! Nodes that die, or are cut off, at each step of a move: the process goes on at one node, or whoever waits for it is told
-//! that it was killed. It never runs twice, and of what it writes nothing is lost or doubled.
+//! that it was killed. It never runs twice, and of what it writes nothing is lost or doubled. The same holds if the target's memory is full.
 
-use crate::rig::{Keys, Link, Machine};
+use crate::rig::{Keys, Link, Machine, wait_until};
 use crate::{UP, first_line, lists, nodes_of, start_with_fault, up};
+use dunix_ids::NodeId;
+use dunix_linux::cgroup;
 use dunix_scenarios::is_full;
 use rustix::process::Signal;
+use std::fs;
 use std::io::{BufRead, BufReader, Lines};
+use std::path::PathBuf;
 use std::process::{Child, ChildStdout, Stdio};
 use std::time::Instant;
 
@@ -14,6 +18,12 @@ const MARK: &str = "4711.9";
 /// Counts on its standard output, which leads to another node.
 const COUNTS: &str = "import itertools, time
 for i in itertools.count(): print(i, flush=True); time.sleep(0.002)";
+/// The same of one that has 32 MiB, and looks at a part of them for each number.
+const COUNTS_AND_HOLDS: &str = "import itertools, time
+held, part = b'x' * (32 << 20), 256 << 10
+for i in itertools.count():
+    assert held.count(b'x', at := i * part % len(held), at + part) == part
+    print(i, flush=True); time.sleep(0.002)";
 /// Milliseconds between two numbers, at least.
 const PAUSE_MS: u128 = 2;
 /// Where the process is, and where it is to go.
@@ -60,8 +70,12 @@ struct Counting {
 
 impl Counting {
     fn start(at: &Machine) -> Counting {
+        Counting::start_as(at, COUNTS)
+    }
+
+    fn start_as(at: &Machine, program: &str) -> Counting {
         let mut command =
-            at.command(&["run", "--node", "n1", "--", "/usr/bin/python3", "-c", COUNTS, MARK]);
+            at.command(&["run", "--node", "n1", "--", "/usr/bin/python3", "-c", program, MARK]);
         let mut client = command.stdout(Stdio::piped()).spawn().expect("nsenter runs");
         let lines = BufReader::new(client.stdout.take().expect("piped")).lines();
         let pid = String::new();
@@ -209,6 +223,117 @@ fn a_node_is_cut_off_at_each_step_of_a_safe_move() {
 #[ignore = "takes minutes: part of `cargo xtask test --full`"]
 fn a_node_is_cut_off_at_each_step_of_a_move() {
     check("unheard", &FAULTS, Death::CutOff, &[]);
+}
+
+/// The memory of the target's programs is full until this is dropped.
+struct Full {
+    limit: PathBuf,
+    former: String,
+}
+
+impl Full {
+    /// Lowers their limit to what they have and cannot do without.
+    fn make(fabric: &str) -> Full {
+        let hierarchies = cgroup::hierarchies().expect("control groups");
+        let memory = hierarchies.into_iter().find(|it| it.controllers.contains(&"memory"));
+        let memory = memory.expect("a memory controller");
+        let lives = fs::read_dir(memory.base.join(format!("dunix-{fabric}-n{TARGET}")));
+        let mut groups = lives.expect("its group").flatten().map(|life| life.path().join("guests"));
+        let guests = groups.find(|group| group.is_dir()).expect("that of its programs");
+        let [limit, used, squeeze] = match memory.unified {
+            true => ["memory.max", "memory.current", "memory.reclaim"],
+            false => ["memory.limit_in_bytes", "memory.usage_in_bytes", "memory.force_empty"],
+        }
+        .map(|file| guests.join(file));
+        let former = fs::read_to_string(&limit).expect("readable");
+        // It fails when no more can be taken back.
+        let _ = fs::write(squeeze, "1G");
+        // Version 1 refuses it if they have taken more meanwhile.
+        wait_until("it is full", || fs::write(&limit, fs::read(&used).expect("readable")).is_ok());
+        Full { limit, former }
+    }
+}
+
+impl Drop for Full {
+    fn drop(&mut self) {
+        fs::write(&self.limit, &self.former).expect("a limit can be raised");
+    }
+}
+
+/// The target's memory is full from the beginning, or from a step on, at which a daemon stands still for that. Which way it goes is the kernel's choice.
+fn check_full(name: &str, options: &[&str]) {
+    let lacks = dunix_lab::check_host(3, &["memory"]);
+    if !lacks.is_empty() {
+        return dunix_skip::skip(format!("this host lacks {lacks:?}"));
+    }
+    let link = Link::new(3);
+    let keys = Keys::new(name, 3);
+    let one = up(&link, &keys, 1);
+    let mut others = [SOURCE, TARGET].map(|node| Some(up(&link, &keys, node)));
+    let (target, mut failed) = (format!("n{TARGET}"), 0);
+    for point in [None].into_iter().chain(FAULTS.map(|(step, node, _)| Some((step, node)))) {
+        let step = point.map_or("the beginning", |(step, _)| step);
+        let stopping = point.map(|(step, node)| {
+            let place = &mut others[(node - SOURCE) as usize];
+            place.take().into_iter().for_each(Machine::end);
+            let machine = start_with_fault(&link, &keys, node, &format!("{step}:stop"));
+            place.insert(machine).wait_until_says(UP);
+            place.as_ref().expect("it is up")
+        });
+        let mut counting = Counting::start_as(&one, COUNTS_AND_HOLDS);
+        let mut full = point.is_none().then(|| Full::make(name));
+        let mut moving =
+            one.command(&[&["move", "--json"], options, &[&counting.pid, &target]].concat());
+        let moving = moving.stdout(Stdio::piped()).stderr(Stdio::inherit()).spawn();
+        if let Some(machine) = stopping {
+            wait_until(step, || machine.is_daemon_stopped());
+            full = Some(Full::make(name));
+            machine.signal_daemon(Signal::CONT);
+        }
+        let moved = moving.expect("nsenter runs").wait_with_output().expect("wait");
+        drop(full);
+        let (said, lives) = (String::from_utf8_lossy(&moved.stdout), counting.goes_on());
+        println!("{step}: it {}; {}", if lives { "lives" } else { "is dead" }, said.trim());
+        failed += usize::from(!moved.status.success());
+        let nodes = nodes_of(&one.dunix(&["ps", "--json"]), MARK);
+        if lives {
+            let node = if moved.status.success() { TARGET } else { SOURCE };
+            let member = |node: &u64| NodeId(u32::try_from(*node).expect("a node")).member();
+            assert_eq!(nodes.iter().map(member).collect::<Vec<_>>(), [node], "{step}");
+            assert!(moved.status.success() || said.contains("little-memory"), "{step}");
+            one.dunix(&["kill", "-s", "KILL", &counting.pid]);
+        } else {
+            assert!(nodes.is_empty(), "{step}: it runs at {nodes:?}");
+            assert!(moved.status.success() || said.contains("lost-pages"), "{step}");
+        }
+        assert_eq!(counting.client.wait().expect("wait").code(), Some(128 + 9), "{step}");
+        // Whoever else was killed there, the node takes programs in both ways, and blames no later kill on its memory.
+        let script =
+            "\"$0\" move $$ n2 >/dev/null && \"$0\" move $$ n3 >/dev/null && echo $$ && kill -9 $$";
+        let run = ["run", "--node", &target, "--", "sh", "-c", script, crate::DUNIX];
+        let later = one.command(&run).output().expect("nsenter runs");
+        assert_eq!(later.status.code(), Some(128 + 9), "{step}: {later:?}");
+        let logs = one.dunix(&["logs", "--node", &target]);
+        let is_named = |pid: &str| logs.contains(&format!("process {pid} was killed for want"));
+        assert_eq!(is_named(&counting.pid), !lives, "{step}: {logs}");
+        assert!(!is_named(String::from_utf8_lossy(&later.stdout).trim()), "{step}: {logs}");
+    }
+    let has_swap = fs::read_to_string("/proc/swaps").is_ok_and(|all| all.lines().count() > 1);
+    assert!(failed > 0 || has_swap, "no move met a full memory");
+    others.into_iter().flatten().for_each(Machine::end);
+    one.end();
+}
+
+#[test]
+#[ignore = "takes minutes: part of `cargo xtask test --full`"]
+fn the_target_s_memory_is_full_at_each_step_of_a_move() {
+    check_full("full", &[]);
+}
+
+#[test]
+#[ignore = "takes minutes: part of `cargo xtask test --full`"]
+fn the_target_s_memory_is_full_at_each_step_of_a_safe_move() {
+    check_full("safe-full", &["--safe"]);
 }
 
 /// Once it has all its pages, a process has left nothing behind.

@@ -309,6 +309,12 @@ impl Machine {
         kill_process(self.process("--daemon").expect("a daemon"), signal).expect("alive");
     }
 
+    pub(crate) fn is_daemon_stopped(&self) -> bool {
+        let daemon = self.process("--daemon").expect("a daemon").as_raw_nonzero();
+        let status = std::fs::read_to_string(format!("/proc/{daemon}/status"));
+        status.expect("alive").contains("State:\tT")
+    }
+
     /// Looks for the host's process of this machine whose last argument this is.
     pub(crate) fn process(&self, argument: &str) -> Option<Pid> {
         let below = |parent: u32| {
