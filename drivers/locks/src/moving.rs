@@ -39,11 +39,12 @@ pub struct ComingLock {
     pub last: u64,
 }
 
-/// The locks of a process that is about to live here. Dropped, it never was here.
+/// The locks of a process that is about to live here. Dropped, it never was here by this move.
 #[derive(Debug)]
 pub struct Coming {
     locks: Locks,
     pid: Pid,
+    host_pid: u32,
     calls: Vec<Call>,
     /// The first grant.
     grant: Option<u64>,
@@ -63,8 +64,8 @@ impl Locks {
     /// # Errors
     /// The descriptor of a lock that it cannot have here; there are none then.
     pub async fn come(&self, pid: Pid, host_pid: u32, locks: &[ComingLock]) -> Result<Coming, i32> {
-        let mut coming =
-            Coming { locks: self.clone(), pid, calls: Vec::new(), grant: None, stays: false };
+        let (calls, grant, stays) = Default::default();
+        let mut coming = Coming { locks: self.clone(), pid, host_pid, calls, grant, stays };
         for &ComingLock { descriptor, kind, first, last } in locks {
             let Some((device, ino)) = self.file_of(host_pid, descriptor) else { continue };
             // An image may name any descriptor, and the kernel is asked last.
@@ -160,8 +161,16 @@ impl Coming {
 impl Drop for Coming {
     fn drop(&mut self) {
         self.are_set();
-        if !self.stays {
-            self.locks.gone(self.pid);
+        if self.stays {
+            return;
+        }
+        let mut local = self.locks.local();
+        // The authority may have answered so late that a further move has brought the process. Then what was granted for this one is
+        // confirmed away.
+        let is_own = |host_pid: &u32, pid: &mut Pid| (*host_pid, *pid) == (self.host_pid, self.pid);
+        let has_asked = local.users.extract_if(.., is_own).count() > 0;
+        if has_asked && !local.is_user(self.pid) {
+            self.locks.tell_gone(local, self.pid);
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Fabrics of several machines: `dunix init`, and `dunix node` on each.
 
 mod authority;
+mod carried;
 mod death;
 mod detours;
 mod faults;

@@ -309,6 +309,14 @@ impl Machine {
         kill_process(self.process("--daemon").expect("a daemon"), signal).expect("alive");
     }
 
+    /// Whether a process of this machine has a file open whose path ends so.
+    pub(crate) fn has_open(&self, path: &str) -> bool {
+        let all = dunix_lab::traces::descendants(self.node.id()).into_iter();
+        let descriptors = all.flat_map(|pid| std::fs::read_dir(format!("/proc/{pid}/fd")));
+        let mut files = descriptors.flatten().flatten().flat_map(|it| it.path().read_link());
+        files.any(|file| file.to_string_lossy().ends_with(path))
+    }
+
     pub(crate) fn is_daemon_stopped(&self) -> bool {
         let daemon = self.process("--daemon").expect("a daemon").as_raw_nonzero();
         let status = std::fs::read_to_string(format!("/proc/{daemon}/status"));
