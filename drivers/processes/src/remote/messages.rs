@@ -417,7 +417,7 @@ impl Handler for MeshFace {
                 self.0.advance_move(Input::NodeDown { node: *node });
                 self.0.homes.release_all(*node);
                 self.0.carrier_died(*node);
-                self.0.homes.heirs.giver_died(*node);
+                self.0.homes.heirs.node_died(*node);
                 self.0.terminals_lose(*node);
                 self.0.mirrors.lose(*node);
                 self.0.names.node_gone(*node);

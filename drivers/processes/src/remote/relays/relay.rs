@@ -14,6 +14,7 @@ use super::pump::Socket;
 use crate::node::lock;
 use dunix_ids::ObjectId;
 use dunix_linux::Errno;
+use dunix_transport::StreamEnd;
 use dunix_wire::processes::relay::Redirection;
 use dunix_wire::processes::resident::PIPE_RELAYS_MAX;
 use std::collections::VecDeque;
@@ -78,7 +79,7 @@ struct Aim {
     fixed: u32,
     /// Its way has [lost bytes](Relay::note_reset).
     was_reset: bool,
-    /// Its stream broke before its last bytes were known to have arrived.
+    /// Its stream broke before its last bytes were known to have arrived, or it never had its turn.
     has_gap: bool,
     ballast: Ballast,
 }
@@ -342,6 +343,14 @@ impl Relay {
     /// The home has answered its stream.
     pub(super) fn note_admitted(&self) {
         self.standing.change(|it| it.is_admitted = true);
+    }
+
+    /// The same, by the end of the other direction: it finishes that if it takes the bytes.
+    pub(super) fn note_answer(&self, end: Option<StreamEnd>) {
+        if end != Some(StreamEnd::Finished) {
+            self.note_gap();
+        }
+        self.note_admitted();
     }
 
     pub(super) fn is_admitted(&self) -> bool {

@@ -137,7 +137,10 @@ impl Node {
         if self.homes.heirs.pass(object, from, heir) {
             let node = self.clone();
             self.spawn_relay(Direction::Write, async move {
-                tokio::time::sleep(CLAIMED_WITHIN).await;
+                // A death that was heard of before the promise is not told again.
+                if node.mesh.as_ref().is_some_and(|mesh| mesh.is_up(heir.0)) {
+                    tokio::time::sleep(CLAIMED_WITHIN).await;
+                }
                 node.homes.heirs.give_up(object, heir);
             });
         }
@@ -242,7 +245,7 @@ impl Node {
         };
         // Its turn comes when what it has sent by the last way has arrived. Who drains it waits for that, too.
         answer.recv().await;
-        outlet.relay.note_admitted();
+        outlet.relay.note_answer(answer.end());
         self.send_out(outlet, (sender, None), orders);
     }
 
@@ -298,10 +301,13 @@ impl Node {
         relay.begin_to_pass();
         self.runtime.spawn(async move {
             relay.gone_written().await;
-            let pass = ProcessesCall::PassRelay { object: object.serial, to, turn };
-            let body = dunix_wire::encode(&pass);
-            // Without an answer the home is gone, and the pipe with it.
-            let _ = mesh.call(object.home, Topic::Processes, body, NAMED_WITHIN).await;
+            // The home would take the word for that of an earlier relay of this node, if one still writes.
+            if !relay.has_gap() {
+                let pass = ProcessesCall::PassRelay { object: object.serial, to, turn };
+                let body = dunix_wire::encode(&pass);
+                // Without an answer the home is gone, and the pipe with it.
+                let _ = mesh.call(object.home, Topic::Processes, body, NAMED_WITHIN).await;
+            }
             relay.passed();
         });
     }

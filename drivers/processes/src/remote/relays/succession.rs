@@ -161,11 +161,16 @@ impl Heirs {
         (promised.is_empty() && waiting.is_empty()).then(|| carriers.clone())
     }
 
-    /// A node died: the turns that it has given never come.
-    pub(crate) fn giver_died(&self, giver: NodeId) {
-        for pipe in lock(&self.0).values_mut().filter_map(|pipe| pipe.relays.as_mut()) {
-            pipe.waiting.retain(|((_, turn), _)| turn.giver != giver);
+    /// A node died: the turns that it has given never come, nor do its relays.
+    pub(crate) fn node_died(&self, dead: NodeId) {
+        let mut void = Vec::new();
+        for (object, pipe) in lock(&self.0).iter_mut() {
+            let Some(relays) = &mut pipe.relays else { continue };
+            relays.waiting.retain(|((_, turn), _)| turn.giver != dead);
+            let heirs = relays.promised.iter().map(|(heir, _)| (*object, *heir));
+            void.extend(heirs.filter(|(_, (node, _))| *node == dead));
         }
+        void.into_iter().for_each(|(object, heir)| self.give_up(object, heir));
     }
 
     /// A node's relay has ended.

@@ -76,6 +76,9 @@ impl<F: FnOnce(Option<Redirection>, Orders, Arc<Relay>) + Send + 'static> Dorman
         match sent {
             Continue(sending) => Some(Outflow { sending: *sending, answer, orders, relay, ended }),
             Break(sent) => {
+                if matches!(sent, Sent::Refused) {
+                    relay.note_gap();
+                }
                 let way = if let Sent::Redirected(way) = sent { Some(*way) } else { None };
                 ended(way, orders, relay);
                 None
@@ -86,8 +89,8 @@ impl<F: FnOnce(Option<Redirection>, Orders, Arc<Relay>) + Send + 'static> Dorman
 
 /// The home ends its direction when it begins to take a relay's bytes.
 fn heed_answer(answer: &mut Option<StreamReceiver>, relay: &Relay, cx: &mut Context<'_>) {
-    if answer.take_if(|answer| answer.poll_received(cx).is_ready()).is_some() {
-        relay.note_admitted();
+    if let Some(answer) = answer.take_if(|answer| answer.poll_received(cx).is_ready()) {
+        relay.note_answer(answer.end());
     }
 }
 
