@@ -93,7 +93,7 @@ fn fail_to_fork(world: &mut World, node: NodeId, pid: Pid) {
 
 fn exec(world: &mut World, pid: Pid) {
     let nodes = world.active_nodes();
-    if let Some(to) = world.rng.pick(&nodes) {
+    if let Some(to) = world.rng.pick(&nodes).filter(|_| !world.holds(pid)) {
         world.depart(pid, to);
     }
 }

@@ -29,6 +29,8 @@ pub(crate) fn check_quiet(world: &mut World) {
     world.truths.check_excuses();
     check_answers(world);
     check_pipes(world);
+    world.check_owners();
+    world.check_streams();
     check_stops(world);
     let alive = world.truths.alive();
     for pid in &alive {

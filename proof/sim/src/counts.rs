@@ -84,7 +84,8 @@ impl Counts {
 /// The kind of a message in what the trace says: `(n1, n2, Table(Located { ...` is `Located`.
 fn kind_in(words: &str) -> &str {
     let payload = words.splitn(3, ", ").nth(2).unwrap_or(words);
-    let inner = ["Table(", "Move("].iter().find_map(|outer| payload.strip_prefix(outer));
+    let inner =
+        ["Table(", "Move(", "Holding("].iter().find_map(|outer| payload.strip_prefix(outer));
     let word = inner.unwrap_or(payload);
     let end = word.find(|c: char| !c.is_alphanumeric()).unwrap_or(word.len());
     &word[..end]

@@ -68,7 +68,8 @@ impl World {
             let here = self.survivor(*node)?;
             let linked = here.ends.keys().copied().find(is_dead);
             let linked = linked.map(|peer| format!("{node} has a link with {peer}"));
-            let piped = here.pipes.peers().find(is_dead);
+            let heirs = here.homes.values().flat_map(|home| &home.promised).map(|(heir, _)| *heir);
+            let piped = here.pipes.peers().chain(heirs).find(is_dead);
             let piped = piped.map(|peer| format!("{node} has a pipe with {peer}"));
             let settles = here.table.is_settling().then(|| format!("{node} settles"));
             linked.or(piped).or(settles)

@@ -2,7 +2,7 @@
 //! falls apart and whose nodes die. One seed means one run, to the last event.
 //!
 //! ```text
-//! actions --> world: queue of events by time ----> node: membership, process table, moves, pipes
+//! actions --> world: queue of events by time ----> node: membership, process table, moves, pipes, locks
 //!               ^                                    |
 //!               |   network: links, partitions <-----+ effects
 //!               |   hosts: processes that start, stop, end
@@ -16,25 +16,37 @@ mod actions;
 mod checks;
 mod counts;
 mod deaths;
+mod holders;
 mod jobs;
 mod kin;
 mod leases;
+mod lock_moves;
+mod lock_truth;
+mod locks;
 mod members;
 mod moving;
 mod network;
 mod pipe_truth;
 mod pipes;
 mod processes;
+mod relay_homes;
+mod relay_truth;
+mod relays;
 mod report;
 mod returns;
 mod roused;
 mod run;
+mod socket_homes;
+mod socket_sides;
+mod sockets;
 mod truth;
 mod world;
 
 pub use counts::{PerNode, Traffic};
 pub use deaths::CLEAN_UP_MAX;
+pub use lock_truth::Locked;
 pub use pipe_truth::Piped;
+pub use relay_truth::Relayed;
 pub use report::{Idle, Report};
 pub use run::{idle, run, run_with};
 
@@ -57,6 +69,8 @@ pub struct Plan {
     /// Programs do rarer things, too: they are subreapers, make siblings, ask for the signal of a parent's end, ignore SIGCHLD, watch others, signal
     /// everybody, and move while they are stopped.
     pub rare: bool,
+    /// With `returns`, and not `durable`: programs have locks, and pipes and connections of other nodes, and take them along when they move. The founder does not rest.
+    pub holds: bool,
     /// How long a message takes at most, microseconds.
     pub latency_us_max: u64,
     /// The time between two steps, at most, microseconds.
@@ -78,6 +92,7 @@ impl Plan {
             returns: false,
             durable: false,
             rare: false,
+            holds: false,
             latency_us_max: 5000,
             pause_us_max: 10_000,
             alive_max: if nodes > 60 { 2 * nodes as usize } else { 120 },
@@ -100,4 +115,20 @@ pub enum Flaw {
     AlarmComesLate,
     /// Leases last for longer than silence is borne.
     LeaseIsLonger,
+    /// The target of a move has its kernel lock without a word to the founder.
+    LocksComeUnasked,
+    /// The target of a move that was given up forgets what the process has there by a later one, too.
+    GivenUpMoveUnlocks,
+    /// A relay names the next one before its own bytes have arrived.
+    RelayPassesAtOnce,
+    /// A relay ends when its writer has left, and names no next one.
+    RelayNamesNoHeir,
+    /// A relay that never had its turn names the next one all the same.
+    RefusedRelayPasses,
+    /// A pipe waits for the relay of a node that is dead.
+    DeadHeirIsAwaited,
+    /// What had no room in a socket does not go along with it.
+    WaitingBytesStayBehind,
+    /// The first byte that a process has written and nobody has taken is in its image twice.
+    UnsentBytesGoTwice,
 }

@@ -6,7 +6,7 @@ use std::io::{ErrorKind, Write};
 use std::process::ExitCode;
 
 const USAGE: &str = "\
-usage: cargo xtask sim --nodes N --seed S [--steps K] [--active A] [--crashes C] [--cuts P] [--returns] [--durable] [--rare] [--latency US] [--pause US]
+usage: cargo xtask sim --nodes N --seed S [--steps K] [--active A] [--crashes C] [--cuts P] [--returns] [--durable | --holds] [--rare] [--latency US] [--pause US]
        cargo xtask sim --idle --nodes N --seed S
 
   --nodes N      so many nodes (default 20)
@@ -17,6 +17,7 @@ usage: cargo xtask sim --nodes N --seed S [--steps K] [--active A] [--crashes C]
   --cuts P       times that the network falls apart or a connection is lost (default 0)
   --returns      nodes that died or were cut off come back as new ones; node 1 says so before
   --durable      the same, but node 1 may lose power, and is waited for when it falls silent
+  --holds        as --returns, but node 1 stays; programs move with locks, connections, and pipes that they write to
   --rare         programs do rarer things, too: subreapers, siblings, pidfds, kill -1, moves of the stopped
   --latency US   how long a message takes at most, microseconds (default 5000)
   --pause US     the time between two steps at most, microseconds (default 10000)
@@ -49,8 +50,8 @@ fn tell(result: impl Display) -> ExitCode {
 }
 
 fn read(arguments: &[String]) -> Option<(u64, Plan, bool)> {
-    const FLAGS: [&str; 4] = ["--idle", "--returns", "--durable", "--rare"];
-    let [is_idle, returns, durable, rare] =
+    const FLAGS: [&str; 5] = ["--idle", "--returns", "--durable", "--holds", "--rare"];
+    let [is_idle, returns, durable, holds, rare] =
         FLAGS.map(|flag| arguments.iter().any(|argument| argument == flag));
     let is_flag = |argument: &&String| FLAGS.contains(&argument.as_str());
     let rest: Vec<&String> = arguments.iter().filter(|argument| !is_flag(argument)).collect();
@@ -61,6 +62,7 @@ fn read(arguments: &[String]) -> Option<(u64, Plan, bool)> {
     let names =
         ["--nodes", "--seed", "--steps", "--active", "--crashes", "--cuts", "--latency", "--pause"];
     let is_known = rest.len().is_multiple_of(2)
+        && !(durable && holds)
         && rest.iter().step_by(2).all(|argument| names.contains(&argument.as_str()));
     let small = |name: &str, default: u64| u32::try_from(value(name, default)?).ok();
     let nodes = small("--nodes", 20).filter(|nodes| is_known && *nodes > 0)?;
@@ -70,8 +72,9 @@ fn read(arguments: &[String]) -> Option<(u64, Plan, bool)> {
         steps: value("--steps", calm.steps)?,
         crashes: small("--crashes", 0)?,
         cuts: small("--cuts", 0)?,
-        returns: returns || durable,
+        returns: returns || durable || holds,
         durable,
+        holds,
         rare,
         latency_us_max: value("--latency", calm.latency_us_max)?.max(1),
         pause_us_max: value("--pause", calm.pause_us_max)?.max(1),

@@ -123,6 +123,13 @@ impl World {
         self.break_pipes(node, peer);
         self.with(node, |table, now| table.handle_node_down(now, peer));
         self.step(node, MoveInput::NodeDown { node: peer });
+        self.break_relays(node, peer);
+        self.break_homes(node, peer);
+        self.break_holders(node, peer);
+        self.break_sockets(node, peer);
+        if node == self.founder {
+            self.free_locks_of(peer);
+        }
     }
 
     /// Changes a node's watch over its link to a peer, and looks at once if it was idle.

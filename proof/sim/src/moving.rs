@@ -32,6 +32,9 @@ impl World {
         if self.truths.processes[&pid].is_roused {
             return self.step(node, Input::NotPacked { id, refusal: Refusal::AlreadyMoving });
         }
+        if let Err(refusal) = self.check_holdings(node, pid) {
+            return self.step(node, Input::NotPacked { id, refusal });
+        }
         self.rouse(node, pid);
         match self.with(node, |table, now| table.begin_move(now, pid, to, Rusage::default())) {
             Ok(record) => {
@@ -39,7 +42,7 @@ impl World {
                 assert_eq!((truth.node, truth.life), (node, Life::Alive));
                 (truth.frozen, truth.frozen_for) = (Some(id), Some(to));
                 self.records.insert(id, record);
-                self.soon(node, Event::Packed(id));
+                self.pack_holdings(id, pid, to);
             }
             Err(refusal) => {
                 self.stop_again(node, pid);
@@ -79,26 +82,33 @@ impl World {
                 let record = Box::new(self.records[&id].clone());
                 self.post(node, to, Payload::Offer { id, order, record });
             }
-            Effect::Decide { pids, .. } => {
+            Effect::Decide { id, pids } => {
                 let pid = only(&pids);
                 assert!(self.with(node, |table, _| table.commit_move(pid)), "{pid} does not move");
                 let Some(to) = self.truths.process(pid).frozen_for else { return };
                 self.truths.process(pid).is_decided = true;
                 self.truths.sets_out(pid, node, to);
+                self.holdings_set_out(id, to);
             }
             Effect::Stay { id, pids, .. } => self.stay_frozen(node, id, only(&pids)),
-            Effect::Left { pids, .. } => {
+            Effect::Left { id, pids, .. } => {
+                self.settle_holdings(id, false);
                 let pid = only(&pids);
                 assert!(
                     self.with(node, |table, now| table.departed(now, pid)),
                     "{pid} left before"
                 );
             }
-            Effect::Finish { .. } | Effect::Lose { .. } | Effect::Discard { .. } => {}
+            Effect::Lose { id, .. } => self.settle_holdings(id, false),
+            Effect::Discard { id, .. } => self.discard_locks(node, id),
+            Effect::Finish { .. } => {}
             Effect::Prepare { id, .. } if self.rng.below(10) == 0 => {
                 self.step(node, Input::Failed { id, refusal: Refusal::TargetFull });
             }
-            Effect::Prepare { id, .. } => self.soon(node, Event::Ready(id)),
+            Effect::Prepare { id, pids, .. } => match self.holdings[&id].locks.clone() {
+                locks if locks.is_empty() => self.soon(node, Event::Ready(id)),
+                locks => self.bring_locks(node, id, only(&pids), locks),
+            },
             Effect::Adopt { id, from, pids } => self.adopt_moving(node, id, from, only(&pids)),
             Effect::Kill { pids, .. } => panic!("{pids:?} miss no pages"),
         }
@@ -106,6 +116,7 @@ impl World {
 
     fn stay_frozen(&mut self, node: NodeId, id: MoveId, pid: Pid) {
         self.counts.refusals += 1;
+        self.settle_holdings(id, true);
         let truth = self.truths.process(pid);
         if truth.frozen != Some(id) {
             return; // It was not frozen yet, or is no more.
@@ -119,6 +130,7 @@ impl World {
         self.with(node, |table, now| table.gave_up_move(now, pid));
         self.stop_again(node, pid);
         self.die_if_fenced(node, pid);
+        self.check_owners();
     }
 
     /// The host process of a frozen one is killed: nothing else reaches it.
@@ -128,6 +140,9 @@ impl World {
         let Some(id) = truth.frozen.filter(|_| is_killed && truth.host_end.is_none()) else {
             return;
         };
+        self.close_output(node, pid);
+        self.close_socket(node, pid);
+        let truth = self.truths.process(pid);
         let is_machine_first = self.rng.below(2) == 0 && !truth.is_decided;
         // The table knows first that the target has died: then the process has stayed already.
         let is_held = self.nodes[&node].table.check_move(pid) == Err(Refusal::AlreadyMoving);
@@ -155,7 +170,7 @@ impl World {
         assert!(truth.frozen == Some(id) && truth.is_decided, "{pid} runs at two nodes");
         assert_eq!(truth.threads.iter().copied().collect::<Vec<_>>(), threads, "threads of {pid}");
         self.truths.arrived(pid, node);
-        let host = self.new_host();
+        let host = self.keep_locks(node, id).unwrap_or_else(|| self.new_host());
         let truth = self.truths.process(pid);
         truth.host = Some(host);
         truth.threads = threads.iter().copied().collect();
@@ -169,6 +184,7 @@ impl World {
                 .expect("it came along");
         }
         self.stop_again(node, pid);
+        self.unpack_holdings(node, id, pid);
         self.step(node, Input::Adopted { id, bytes: 0, is_whole: true });
         self.soon(node, Event::WaitAgain(pid));
     }

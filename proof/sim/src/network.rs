@@ -8,7 +8,11 @@
 //! ends are still open, as TCP has it. A process that dies closes its ends; a machine that loses power does not.
 
 use crate::{
+    locks::LockWord,
     pipe_truth::PipeId,
+    relay_truth::Output,
+    relays::{FromHome, RelayId, ToHome},
+    sockets::{Connection, FromSocket, ToSocket},
     world::{Event, World},
 };
 use dunix_ids::{NodeId, Pid};
@@ -44,6 +48,7 @@ pub(crate) enum Payload {
     },
     /// What one end of a pipe tells the other, and the bytes if it tells of some.
     Stream(PipeId, Tell, Vec<u8>),
+    Holding(Holding),
     /// When it was asked.
     Ping(Duration),
     Pong(Duration),
@@ -51,6 +56,16 @@ pub(crate) enum Payload {
     Alarm,
     /// The sender has closed its end.
     End,
+}
+
+/// What is said about that which processes hold; a node may say it to itself.
+#[derive(Debug, Clone)]
+pub(crate) enum Holding {
+    Lock(LockWord),
+    ToHome(Output, RelayId, ToHome),
+    FromHome(RelayId, FromHome),
+    ToSocket(Connection, ToSocket),
+    FromSocket(Connection, FromSocket),
 }
 
 #[derive(Default)]
@@ -106,6 +121,11 @@ impl Network {
 impl World {
     fn latency(&mut self) -> Duration {
         Duration::from_micros(1 + self.rng.below(self.plan.latency_us_max))
+    }
+
+    /// Whether a node has a link with a peer, or is that itself.
+    pub(crate) fn is_linked(&self, node: NodeId, peer: NodeId) -> bool {
+        node == peer || self.nodes.get(&node).is_some_and(|here| here.ends.contains_key(&peer))
     }
 
     /// Sends to a peer; what has no link is dropped.
@@ -199,6 +219,26 @@ impl World {
             Payload::Pong(_) => {}
             Payload::Alarm => self.members(node, dunix_membership::Input::Alarm),
             Payload::End => self.link_down(node, from, link),
+            Payload::Holding(word) => self.hear(node, from, word),
+        }
+    }
+
+    /// Sends to a peer, or to the node itself.
+    pub(crate) fn send_word(&mut self, from: NodeId, to: NodeId, word: Holding) {
+        if from == to {
+            self.after(Duration::ZERO, to, Event::Own(word));
+        } else {
+            self.post(from, to, Payload::Holding(word));
+        }
+    }
+
+    pub(crate) fn hear(&mut self, node: NodeId, from: NodeId, word: Holding) {
+        match word {
+            Holding::Lock(word) => self.hear_of_locks(node, from, word),
+            Holding::ToHome(pipe, id, word) => self.home_hears((node, from), pipe, id, word),
+            Holding::FromHome(id, word) => self.relay_hears(node, id, word),
+            Holding::ToSocket(connection, word) => self.socket_hears(from, connection, word),
+            Holding::FromSocket(connection, word) => self.holder_hears(node, connection, word),
         }
     }
 

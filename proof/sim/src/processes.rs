@@ -61,7 +61,12 @@ impl World {
                 }
             }
             Effect::Bereaved { pid, parent, .. } => self.truths.mourns(pid, parent),
-            Effect::Gone { pid } => self.close_pipes_of(node, pid),
+            Effect::Gone { pid } => {
+                self.close_pipes_of(node, pid);
+                self.forget_locker(node, pid);
+                self.forget_writer(node, pid);
+                self.forget_holder(node, pid);
+            }
             Effect::Note(Note::LostWithNode { pid, node: there }) => {
                 self.check_lease(node, pid, there)
             }

@@ -1,7 +1,7 @@
 //! What a run says in the end.
 
 use crate::{
-    Piped, Plan,
+    Locked, Piped, Plan, Relayed,
     counts::{Counts, PerNode, Traffic},
 };
 use dunix_ids::NodeId;
@@ -35,6 +35,8 @@ pub struct Report {
     /// PIDs that were given out a further time.
     pub reused: u64,
     pub piped: Piped,
+    pub locked: Locked,
+    pub relayed: Relayed,
     /// The longest time from a death until no survivor had anything left of it.
     pub cleaned_up_after: Duration,
     /// By the name of the message.
@@ -77,6 +79,8 @@ impl Report {
             answers: 0,
             reused: 0,
             piped: Piped::default(),
+            locked: Locked::default(),
+            relayed: Relayed::default(),
             cleaned_up_after: Duration::ZERO,
             kinds: counts.kinds,
             nodes: counts.nodes,
@@ -123,6 +127,20 @@ impl fmt::Display for Report {
             "  {pipes} pipes, {bytes_read} bytes read, {filled} times full; {finished} finished, \
              {aborted} aborted, {broken} broken, {stopped} left by their readers"
         )?;
+        if plan.holds {
+            let Locked { taken, refused, moved, given_up } = self.locked;
+            writeln!(
+                f,
+                "  {taken} locks taken, {refused} refused; {moved} moved, {given_up} moves with some given up"
+            )?;
+            let Relayed { bytes_read, moved, moved_ahead, moved_connected, finished, cut_short } =
+                self.relayed;
+            writeln!(
+                f,
+                "  {bytes_read} bytes relayed; writers moved {moved} times, {moved_ahead} ahead of their readers, \
+                 busy connections {moved_connected} times; {finished} finished, {cut_short} cut short"
+            )?;
+        }
         if self.is_deserted {
             writeln!(f, "  the founder was deserted: a real fabric would have begun anew")?;
         }

@@ -45,6 +45,9 @@ pub fn run_with(seed: u64, plan: Plan, flaw: Option<Flaw>) -> Report {
         world.run_until(world.now + pause);
         act(&mut world);
         world.use_pipe();
+        if plan.holds {
+            world.use_holdings();
+        }
         faults.strike(&mut world);
         if step % STEPS_PER_CHECK == STEPS_PER_CHECK - 1 {
             world.rest();
@@ -54,12 +57,17 @@ pub fn run_with(seed: u64, plan: Plan, flaw: Option<Flaw>) -> Report {
     world.rest();
     check_quiet(&mut world);
     wind_up(&mut world);
+    if plan.holds {
+        world.wind_up_holdings();
+    }
     check_bystanders(&world, &counts_before);
     let is_deserted = check_desertion(&world);
     let deaths = world.truths.dead.len() as u64;
     let (answers, reused) = (world.truths.answers, world.truths.reused);
     let (piped, cleaned_up_after) = (world.pipe_truths.seen, world.deaths.took_max);
+    let (locked, relayed) = (world.lock_truths.seen, world.relay_truths.seen);
     let report = Report::of(seed, plan, world.trace.hash(), world.now, world.counts);
+    let report = Report { locked, relayed, ..report };
     Report { deaths, is_deserted, answers, reused, piped, cleaned_up_after, stood_after, ..report }
 }
 
@@ -68,6 +76,7 @@ fn repeat(seed: u64, plan: &Plan) -> String {
     let Plan { nodes, active, steps, crashes, cuts, latency_us_max, pause_us_max, .. } = plan;
     let returns = if plan.returns { " --returns" } else { "" };
     let returns = if plan.durable { " --durable" } else { returns };
+    let returns = if plan.holds { " --holds" } else { returns };
     let rare = if plan.rare { " --rare" } else { "" };
     format!(
         "cargo xtask sim --nodes {nodes} --active {active} --seed {seed} --steps {steps} \
@@ -92,6 +101,7 @@ impl Faults {
             let nodes = world.live_nodes();
             let lost_power = world.rng.below(2) == 0;
             match world.rng.pick(&nodes) {
+                Some(node) if world.plan.holds && node == world.founder => self.crashes += 1,
                 Some(_) if lost_power && world.plan.durable && world.rng.below(2) == 0 => {
                     self.lose_power(world, world.founder);
                 }

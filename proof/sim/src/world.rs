@@ -4,9 +4,17 @@ use crate::{
     Flaw, Plan,
     counts::Counts,
     deaths::Deaths,
-    network::{Network, Payload},
+    holders::Holdings,
+    lock_truth::LockTruths,
+    locks::{Authority, LockStep, NodeLocks},
+    network::{Holding, Network, Payload},
     pipe_truth::PipeTruths,
     pipes::PipeEnds,
+    relay_homes::Home,
+    relay_truth::{Output, RelayTruths},
+    relays::{Heir, Relay, RelayId},
+    socket_homes::Socket,
+    sockets::{Connection, Holder, HolderId},
     truth::Truths,
 };
 use dunix_ids::{NodeId, Pid};
@@ -85,6 +93,13 @@ pub(crate) enum Event {
     Packed(MoveId),
     /// The target's copy is made.
     Ready(MoveId),
+    /// What it has said to itself.
+    Own(Holding),
+    Lock(LockStep),
+    /// A relay that was promised is not waited for any longer.
+    GiveUpHeir(Output, Heir),
+    /// Nor is one of a socket that was halted so often.
+    GiveUpSocket(Connection, u32),
     /// The network is whole again.
     Heal,
     /// It is looked whether all deaths are cleaned up.
@@ -101,6 +116,8 @@ impl Event {
                 | Event::Beacon
                 | Event::Pulse { .. }
                 | Event::Tick
+                | Event::GiveUpHeir(..)
+                | Event::GiveUpSocket(..)
                 | Event::Dialled { .. }
                 | Event::DialFailed { .. }
                 | Event::Arrive { payload: Payload::Ping(_) | Payload::Pong(_), .. }
@@ -119,6 +136,13 @@ pub(crate) struct Node {
     pub(crate) table: ProcTable,
     pub(crate) moves: Migration,
     pub(crate) pipes: PipeEnds,
+    pub(crate) locks: NodeLocks,
+    pub(crate) relays: BTreeMap<RelayId, Relay>,
+    /// Its pipes that relays write to.
+    pub(crate) homes: BTreeMap<Output, Home>,
+    pub(crate) holders: BTreeMap<HolderId, Holder>,
+    /// Its sockets whose bytes are relayed.
+    pub(crate) sockets: BTreeMap<Connection, Socket>,
     /// Programs may run there.
     pub(crate) takes_part: bool,
     /// Its end of the link that counts, by peer.
@@ -159,13 +183,17 @@ pub(crate) struct World {
     pub(crate) founder: NodeId,
     /// The founder's.
     pub(crate) admissions: Admissions,
+    pub(crate) authority: Authority,
     pub(crate) truths: Truths,
+    pub(crate) lock_truths: LockTruths,
+    pub(crate) relay_truths: RelayTruths,
     pub(crate) pipe_truths: PipeTruths,
     pub(crate) deaths: Deaths,
     /// Of the nodes that fell silent.
     pub(crate) last_leases: BTreeMap<NodeId, Lease>,
     /// Of the moves under way.
     pub(crate) records: BTreeMap<MoveId, ProcessRecord>,
+    pub(crate) holdings: BTreeMap<MoveId, Holdings>,
     pub(crate) counts: Counts,
     pub(crate) trace: Trace,
     pub(crate) host_next: u32,
@@ -186,11 +214,15 @@ impl World {
             network: Network::default(),
             founder: FOUNDER,
             admissions: Admissions::default(),
+            authority: Authority::default(),
             truths: Truths::default(),
+            lock_truths: LockTruths::default(),
+            relay_truths: RelayTruths::default(),
             pipe_truths: PipeTruths::default(),
             deaths: Deaths::default(),
             last_leases: BTreeMap::new(),
             records: BTreeMap::new(),
+            holdings: BTreeMap::new(),
             counts: Counts::default(),
             trace: Trace::new(repeat),
             host_next: 100,
@@ -304,6 +336,10 @@ impl World {
             Event::Frozen(id, pid, to) => self.freeze(node, id, pid, to),
             Event::Packed(id) => self.step(node, Input::Packed { id }),
             Event::Ready(id) => self.step(node, Input::Ready { id }),
+            Event::Own(word) => self.hear(node, node, word),
+            Event::Lock(step) => self.step_locks(node, step),
+            Event::GiveUpHeir(pipe, heir) => self.give_up_heir(node, pipe, heir),
+            Event::GiveUpSocket(connection, halts) => self.give_up_socket(connection, halts),
             Event::Arrive { .. } | Event::Pulse { .. } | Event::Tick => {}
             Event::Start | Event::Return | Event::Heal | Event::Inquest => {}
         }
@@ -323,6 +359,11 @@ impl World {
             table,
             moves: Migration::new(node),
             pipes: PipeEnds::default(),
+            locks: NodeLocks::default(),
+            relays: BTreeMap::new(),
+            homes: BTreeMap::new(),
+            holders: BTreeMap::new(),
+            sockets: BTreeMap::new(),
             takes_part: node.life() == 0,
             ends: BTreeMap::new(),
             members_at,

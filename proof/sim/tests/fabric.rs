@@ -191,6 +191,81 @@ fn a_lease_that_outlasts_its_node_is_found() {
     find(Flaw::LeaseIsLonger, parted(5));
 }
 
+/// Programs move with locks, connections, and pipes that they write to.
+fn holding(nodes: u32) -> Plan {
+    Plan { holds: true, returns: true, ..Plan::calm(nodes) }
+}
+
+/// The same while nodes die and are cut off all the time.
+fn holding_in_trouble(nodes: u32) -> Plan {
+    Plan { crashes: 8, cuts: 4, latency_us_max: 20_000, ..holding(nodes) }
+}
+
+/// The runs themselves check each lock and byte; here it is seen that there was something to check.
+#[test]
+fn no_lock_has_two_owners_and_no_byte_is_lost_or_doubled_in_moves() {
+    for report in reports(amount(1, 8), holding(4)) {
+        let Report { locked, relayed, .. } = report;
+        assert!(locked.moved > 100 && locked.given_up > 20 && locked.refused > 100, "{report}");
+        assert!(relayed.moved_ahead > 50 && relayed.moved_connected > 0, "{report}");
+        assert!(relayed.finished > 5, "{report}");
+        assert_eq!(relayed.cut_short, 0, "nobody has died");
+    }
+    let reports = reports(amount(2, 24), holding_in_trouble(5));
+    assert!(reports.iter().any(|report| report.relayed.cut_short > 0), "no death met a relay");
+    assert!(reports.iter().any(|report| report.fenced > 0), "nobody was cut off");
+}
+
+#[test]
+#[should_panic(expected = "a lock has two owners")]
+fn a_lock_that_the_founder_does_not_hear_of_is_found() {
+    find(Flaw::LocksComeUnasked, holding(4));
+}
+
+#[test]
+#[should_panic(expected = "a lock has two owners")]
+fn a_lock_that_goes_with_an_earlier_move_is_found() {
+    find(Flaw::GivenUpMoveUnlocks, holding(4));
+}
+
+#[test]
+#[should_panic(expected = "bytes are lost or doubled in a move")]
+fn a_relay_that_overtakes_the_last_is_found() {
+    find(Flaw::RelayPassesAtOnce, holding(4));
+}
+
+/// One seed of twenty has a writer leave the same node twice while nobody reads, and the node between die.
+#[test]
+#[should_panic(expected = "bytes are lost or doubled in a move")]
+fn a_relay_behind_a_gap_is_found() {
+    let plan = Plan { crashes: 40, pause_us_max: 100_000, ..holding_in_trouble(4) };
+    drop(run_with(18, plan, Some(Flaw::RefusedRelayPasses)));
+}
+
+#[test]
+#[should_panic(expected = "bytes are lost or doubled in a move")]
+fn bytes_that_a_socket_loses_are_found() {
+    find(Flaw::WaitingBytesStayBehind, holding(4));
+}
+
+#[test]
+#[should_panic(expected = "bytes are lost or doubled in a move")]
+fn bytes_that_a_socket_doubles_are_found() {
+    find(Flaw::UnsentBytesGoTwice, holding(4));
+}
+
+#[test]
+#[should_panic(expected = "a stream is cut short")]
+fn a_pipe_that_ends_with_a_move_is_found() {
+    find(Flaw::RelayNamesNoHeir, holding(4));
+}
+
+#[test]
+#[should_panic(expected = "has a pipe with")]
+fn a_pipe_that_waits_for_a_dead_node_is_found() {
+    find(Flaw::DeadHeirIsAwaited, holding_in_trouble(4));
+}
+
 /// Each showed a fault of a machine. A seed takes another course when machines or the simulator change: scenarios are what lasts.
 #[test]
 fn seeds_that_failed() {
