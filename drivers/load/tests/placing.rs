@@ -7,18 +7,20 @@ use dunix_ids::{Ino, NodeId};
 use dunix_load::{Load, Program, Reason, Role, SampleConfig, Seen, Wish};
 use dunix_transport::{Mesh, keys};
 use dunix_wire::{Topic, load::Probe};
-use std::{fs, path::PathBuf, time::Duration};
+use std::{fs, time::Duration};
 use support::{FABRIC, PATIENCE, Segment, config};
+use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tokio::time::{sleep, timeout};
 
 /// A directory like `/proc`, gone at the end of the test.
-struct Processes(PathBuf);
+struct Processes(TempDir);
 
 impl Processes {
-    fn new(name: &str, running: u32) -> Processes {
-        let path = std::env::temp_dir().join(format!("dunix-load-{}-{name}", std::process::id()));
-        for pid in 1..=running {
+    fn running(count: u32) -> Processes {
+        let processes = Processes(TempDir::new().expect("writable"));
+        let path = processes.0.path();
+        for pid in 1..=count {
             let directory = path.join((1_000_000 + pid).to_string());
             fs::create_dir_all(&directory).expect("writable");
             fs::write(
@@ -27,24 +29,17 @@ impl Processes {
             )
             .expect("writable");
         }
-        fs::create_dir_all(&path).expect("writable");
         fs::write(path.join("meminfo"), "MemTotal: 2048000 kB\nMemAvailable: 1024000 kB\n")
             .expect("writable");
-        Processes(path)
+        processes
     }
 
     fn config(&self) -> SampleConfig {
         SampleConfig {
             cpus_centi: Some(100),
-            proc: Some(self.0.clone()),
+            proc: Some(self.0.path().to_owned()),
             ..SampleConfig::default()
         }
-    }
-}
-
-impl Drop for Processes {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
     }
 }
 
@@ -93,8 +88,7 @@ async fn nor_to_an_earlier_kernel() {
 #[tokio::test]
 async fn a_program_goes_where_it_has_been() {
     let segment = Segment::new(3);
-    let processes = [("crowded", 150), ("less", 0), ("more", 3)];
-    let processes = processes.map(|(name, running)| Processes::new(name, running));
+    let processes = [150, 0, 3].map(Processes::running);
     let large = |it: &Processes| SampleConfig { cpus_centi: Some(10_000), ..it.config() };
     let (loads, runtimes) = start(&segment, processes.each_ref().map(large)).await;
     let place =
@@ -114,8 +108,7 @@ async fn a_program_goes_where_it_has_been() {
 #[tokio::test]
 async fn a_program_goes_where_its_files_are_cached_and_not_where_they_were() {
     let segment = Segment::new(3);
-    let processes = [("full", 150), ("without", 0), ("with", 3)];
-    let processes = processes.map(|(name, running)| Processes::new(name, running));
+    let processes = [150, 0, 3].map(Processes::running);
     let large = |it: &Processes| SampleConfig { cpus_centi: Some(10_000), ..it.config() };
     let (loads, runtimes) = start(&segment, processes.each_ref().map(large)).await;
     loads[2].1.set_cache(|file| if file == Ino(7) { 1 << 20 } else { 0 });
@@ -132,8 +125,7 @@ async fn a_program_goes_where_its_files_are_cached_and_not_where_they_were() {
 /// The two other nodes are made better so.
 async fn what_has_begun_avoids_the_second(improve: fn(&mut SampleConfig)) {
     let segment = Segment::new(3);
-    let processes = [("full", 9), ("older", 0), ("alike", 3)];
-    let processes = processes.map(|(name, running)| Processes::new(name, running));
+    let processes = [9, 0, 3].map(Processes::running);
     let mut samples = processes.each_ref().map(Processes::config);
     samples.iter_mut().step_by(2).for_each(improve);
     let (loads, runtimes) = start(&segment, samples).await;
@@ -149,8 +141,7 @@ async fn what_has_begun_avoids_the_second(improve: fn(&mut SampleConfig)) {
 #[tokio::test]
 async fn what_has_seen_only_a_baseline_goes_to_a_lesser_processor() {
     let segment = Segment::new(3);
-    let processes = [("full", 9), ("older", 0), ("alike", 3)];
-    let processes = processes.map(|(name, running)| Processes::new(name, running));
+    let processes = [9, 0, 3].map(Processes::running);
     let mut samples = processes.each_ref().map(Processes::config);
     (samples[0].processor.features, samples[2].processor.features) = (1, 1);
     samples[0].baseline = "x86-64".parse().ok();
@@ -166,12 +157,11 @@ async fn what_has_seen_only_a_baseline_goes_to_a_lesser_processor() {
 #[tokio::test]
 async fn small_differences_are_left_to_new_programs() {
     let segment = Segment::new(3);
-    let processes = [("three", 3), ("one", 1), ("cold", 4)];
-    let processes = processes.map(|(name, running)| Processes::new(name, running));
+    let processes = [3, 1, 4].map(Processes::running);
     for (pid, place) in
         (1_000_001..).zip(["request_wait_answer", "folio_wait_bit_common", "do_wait", "0"])
     {
-        let process = processes[2].0.join(format!("{pid}"));
+        let process = processes[2].0.path().join(format!("{pid}"));
         let stat = fs::read_to_string(process.join("stat")).expect("written");
         fs::write(process.join("stat"), stat.replace('R', "S")).expect("writable");
         fs::write(process.join("wchan"), place).expect("writable");
@@ -214,8 +204,7 @@ async fn small_differences_are_left_to_new_programs() {
 #[tokio::test]
 async fn a_crowd_is_shared_out_without_a_question_for_each() {
     let segment = Segment::new(3);
-    let processes = [("crowd", 40), ("empty", 0), ("alsoempty", 0)];
-    let processes = processes.map(|(name, running)| Processes::new(name, running));
+    let processes = [40, 0, 0].map(Processes::running);
     let (loads, runtimes) = start(&segment, processes.each_ref().map(Processes::config)).await;
     let load = &loads[0].1;
     let hopes = [load.knows_relief(), loads[1].1.knows_relief()];
@@ -235,10 +224,9 @@ async fn a_crowd_is_shared_out_without_a_question_for_each() {
 #[tokio::test]
 async fn who_has_room_knows_no_relief_and_who_lacks_memory_asks() {
     let segment = Segment::new(3);
-    let processes = [("roomy", 4), ("vacant", 0), ("short", 40)];
-    let processes = processes.map(|(name, running)| Processes::new(name, running));
+    let processes = [4, 0, 40].map(Processes::running);
     let little = "MemTotal: 2048000 kB\nMemAvailable: 1024 kB\n";
-    fs::write(processes[2].0.join("meminfo"), little).expect("writable");
+    fs::write(processes[2].0.path().join("meminfo"), little).expect("writable");
     let large = |it: &Processes| SampleConfig { cpus_centi: Some(400), ..it.config() };
     let (loads, runtimes) = start(&segment, processes.each_ref().map(large)).await;
     assert!(!loads[0].1.knows_relief());
@@ -252,8 +240,7 @@ async fn who_has_room_knows_no_relief_and_who_lacks_memory_asks() {
 #[tokio::test]
 async fn programs_leave_a_busy_node_for_an_idle_one() {
     let segment = Segment::new(3);
-    let processes = [("busy", 3), ("idle", 0), ("alsobusy", 3)];
-    let processes = processes.map(|(name, running)| Processes::new(name, running));
+    let processes = [3, 0, 3].map(Processes::running);
     let (loads, runtimes) = start(&segment, processes.each_ref().map(Processes::config)).await;
     let (mesh, load) = &loads[0];
     assert_eq!(load.own().runnable_centi, 300);
