@@ -1,11 +1,10 @@
 //! A relay of this node, as those see it who do not move its bytes: who waits until they have arrived, who goes on at another node, and
-//! who stops it for that.
-//!
-//! ```text
-//! a socket's relay:  runs --halt--> halts --end--> ends: its stream is finished, its socket stays as it is
-//!                     ^              |              |
-//!                     `---dropped----'              `--again: the next stream goes on from the very byte
-//! ```
+//! who [stops it](halt) for that.
+
+mod halt;
+
+pub(super) use halt::Course;
+pub(crate) use halt::Halt;
 
 use super::ballast::Ballast;
 use super::mailbox::Mailbox;
@@ -21,23 +20,10 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
-use std::time::Duration;
 use tokio::sync::oneshot;
 
 /// Most orders that wait for one pump; a further one waits for room.
 const ORDERS_MAX: usize = 64;
-/// How long a socket's relay may take to stop, which it does between two pieces, while it [waits for its reader](Relay::set_waiting).
-const READ_WITHIN: Duration = Duration::from_millis(20);
-/// How often it gets that time otherwise: it only waits for a processor then.
-const HALT_ROUNDS: usize = 50;
-
-/// A pump hears orders.
-const FREE: u8 = 0;
-/// It hears none until somebody at the other side reads.
-const WAITS: u8 = 1;
-/// The same, and that was waited for in vain.
-const OVERDUE: u8 = 2;
-
 /// See [`Relay::answered`].
 static ANSWERED: AtomicU64 = AtomicU64::new(0);
 
@@ -52,7 +38,7 @@ pub(crate) struct Relay {
     /// It is done, but the process has its end yet, and may ask for the connection's names.
     lingers: AtomicBool,
     standing: Monitor<Standing>,
-    /// [`FREE`], [`WAITS`] or [`OVERDUE`].
+    /// Whether it [waits for a reader](Relay::set_waiting).
     pump: AtomicU8,
     /// Whether something has been sent since something came, and how often something came after that.
     is_asking: AtomicBool,
@@ -156,17 +142,6 @@ struct Standing {
     is_switching: bool,
 }
 
-/// How a socket's relay goes on.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) enum Course {
-    #[default]
-    Runs,
-    /// It takes nothing, and waits.
-    Halts,
-    /// Its stream ends, and means nothing by that.
-    Ends,
-}
-
 /// What a pump is told.
 #[derive(Debug)]
 pub(crate) enum Order {
@@ -190,14 +165,6 @@ struct Given {
 /// The pump's side of a [`Relay`]. Dropping it drops the orders that wait.
 #[derive(Debug)]
 pub(crate) struct Orders(Option<Arc<Queue>>);
-
-/// While it lives, a socket's relay takes nothing.
-#[derive(Debug)]
-pub(crate) struct Halt {
-    relay: Arc<Relay>,
-    /// Dropped for the pump.
-    _lasts: oneshot::Sender<()>,
-}
 
 impl Relay {
     /// A relay for the process's end `file` (device and inode), and its pump's side.
@@ -223,7 +190,7 @@ impl Relay {
             }),
             lingers: AtomicBool::new(false),
             standing: Monitor::new(Standing::default()),
-            pump: AtomicU8::new(FREE),
+            pump: AtomicU8::new(halt::FREE),
             is_asking,
             answers,
         };
@@ -473,70 +440,6 @@ impl Relay {
         answer.await.is_ok()
     }
 
-    /// Has a socket's relay take nothing more, neither from its socket nor from its stream; none if it does not stop soon, or somebody
-    /// else has stopped it.
-    pub(crate) async fn halt(self: &Arc<Relay>) -> Option<Halt> {
-        let begins = |Standing { course, .. }: &mut Standing| {
-            let begins = *course == Course::Runs;
-            *course = if begins { Course::Halts } else { *course };
-            begins
-        };
-        if !self.standing.change(begins) {
-            return None;
-        }
-        let (lasts, over) = oneshot::channel();
-        let halt = Halt { relay: self.clone(), _lasts: lasts };
-        let (halted, told) = oneshot::channel();
-        let mut halting = std::pin::pin!(self.order(Order::Halt(halted, over), told));
-        for _ in 0..HALT_ROUNDS {
-            if tokio::time::timeout(READ_WITHIN, &mut halting).await.is_ok() {
-                return Some(halt);
-            }
-            if self.is_waiting() {
-                break;
-            }
-        }
-        None
-    }
-
-    /// Its pump begins or ceases to do what ends only when somebody at the other side reads, which may be never.
-    pub(super) fn set_waiting(&self, waits: bool) {
-        self.pump.store(if waits { WAITS } else { FREE }, Ordering::Relaxed);
-    }
-
-    pub(crate) fn is_waiting(&self) -> bool {
-        self.pump.load(Ordering::Relaxed) != FREE
-    }
-
-    /// Somebody has given up waiting for that.
-    pub(super) fn note_overdue(&self) {
-        let _ = self.pump.compare_exchange(WAITS, OVERDUE, Ordering::Relaxed, Ordering::Relaxed);
-    }
-
-    /// Whether it still waits for the same bytes to be read.
-    pub(super) fn is_overdue(&self) -> bool {
-        self.pump.load(Ordering::Relaxed) == OVERDUE
-    }
-
-    /// How it goes on.
-    pub(super) fn course(&self) -> Course {
-        self.standing.get().course
-    }
-
-    /// Waits until its course is another one than this.
-    pub(super) async fn turn_from(&self, former: Course) {
-        self.standing.until(move |it| (it.course != former).then_some(())).await;
-    }
-
-    /// It has ended and is to begin anew: the side of its next pump.
-    pub(crate) fn again(&self) -> Orders {
-        let queue = Arc::new(Orders::queue());
-        lock(&self.channels).orders = Mailbox::Open(queue.clone());
-        self.standing.change(|it| it.course = Course::Runs);
-        self.set_waiting(false);
-        Orders(Some(queue))
-    }
-
     /// For a pump that has [put its orders aside](Orders::put_aside): waits until there may be any.
     pub(super) fn poll_ordered(&self, cx: &mut Context<'_>) -> Poll<()> {
         let is_empty =
@@ -578,45 +481,6 @@ impl Relay {
     /// Waits for that.
     pub(super) async fn done(&self) {
         self.standing.until(|_| self.is_done.load(Ordering::Acquire).then_some(())).await;
-    }
-
-    /// It has ended for who has halted it.
-    pub(super) fn give_back(&self, socket: Socket) {
-        let ended = lock(&self.channels).ended.take();
-        match ended {
-            // Nobody waits for it any more: it is closed.
-            Some(ended) => drop(ended.send(socket)),
-            None => tracing::error!("a socket's relay has ended for nobody"),
-        }
-    }
-}
-
-impl Halt {
-    /// Ends the relay's stream; the socket has all that came then, but for what it had no room for.
-    pub(crate) fn end(self) {
-        self.relay.standing.change(|it| it.course = Course::Ends);
-    }
-
-    /// The same; the socket comes when the relay has ended, or never if that broke.
-    pub(crate) fn end_for(self) -> oneshot::Receiver<Socket> {
-        let (ended, socket) = oneshot::channel();
-        lock(&self.relay.channels).ended = Some(Box::new(ended));
-        if self.relay.is_done() {
-            drop(lock(&self.relay.channels).ended.take());
-        }
-        self.end();
-        socket
-    }
-}
-
-impl Drop for Halt {
-    fn drop(&mut self) {
-        let goes_on = |Standing { course, .. }: &mut Standing| {
-            let goes_on = *course == Course::Halts;
-            *course = if goes_on { Course::Runs } else { *course };
-            goes_on
-        };
-        self.relay.standing.change(goes_on);
     }
 }
 
@@ -662,9 +526,9 @@ impl Drop for Orders {
 mod tests {
     use super::*;
     use dunix_ids::NodeId;
+    use std::time::Duration;
 
     const PIPE: ObjectId = ObjectId { home: NodeId(1), serial: 6 };
-    const SOCKET: StandsFor = StandsFor::Carried(ObjectId { home: NodeId(1), serial: 7 });
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_drain_ends_with_its_pump_whenever_that_is() {
@@ -764,41 +628,5 @@ mod tests {
         assert!(tokio::time::timeout(Duration::ZERO, &mut ended).await.is_err());
         relay.passed();
         ended.await;
-    }
-
-    #[tokio::test]
-    async fn one_at_a_time_halts_a_relay_and_lets_it_go_on_or_ends_it() {
-        let (relay, mut orders) = Relay::new((0, 0), None, SOCKET);
-        let relay = Arc::new(relay);
-        let pump = tokio::spawn(async move {
-            while let Order::Halt(halted, _) = orders.next().await {
-                let _ = halted.send(());
-            }
-        });
-        let halt = relay.halt().await.unwrap();
-        assert!(relay.halt().await.is_none());
-        drop(halt);
-        assert_eq!(relay.course(), Course::Runs);
-        relay.halt().await.unwrap().end();
-        assert!(relay.halt().await.is_none() && relay.course() == Course::Ends);
-        relay.drain().await;
-        pump.await.unwrap();
-        let _orders = relay.again();
-        assert_eq!(relay.course(), Course::Runs);
-        assert!(relay.halt().await.is_none(), "its pump does not answer");
-        assert_eq!(relay.course(), Course::Runs);
-    }
-
-    #[tokio::test]
-    async fn a_late_pump_is_waited_for_unless_it_waits_for_its_reader() {
-        for waits in [false, true] {
-            let (relay, mut orders) = Relay::new((0, 0), None, SOCKET);
-            relay.set_waiting(waits);
-            tokio::spawn(async move {
-                tokio::time::sleep(READ_WITHIN * 5).await;
-                orders.next().await
-            });
-            assert_eq!(Arc::new(relay).halt().await.is_none(), waits);
-        }
     }
 }
