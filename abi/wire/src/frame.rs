@@ -16,7 +16,7 @@ use dunix_ids::NodeId;
 use serde::{Deserialize, Serialize};
 
 /// The version of the protocol between nodes; nodes with different versions refuse each other.
-pub const PROTOCOL_VERSION: u16 = 62;
+pub const PROTOCOL_VERSION: u16 = 63;
 /// Bytes of an encoded [`Header`].
 pub const HEADER_BYTES: usize = 16;
 /// Greatest bytes of stream data in one frame.

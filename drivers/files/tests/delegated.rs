@@ -32,12 +32,13 @@ fn open(path: &Path) -> File {
 
 /// Writes the first byte of a file until its node does that by itself.
 fn take(fabric: &Fabric, file: &File) {
-    let is_silent = |_| {
-        let before = fabric.nodes.calls();
-        file.write_all_at(b"x", 0).expect("write");
-        fabric.nodes.calls() == before
-    };
-    assert!((0..100_000).any(is_silent), "each write is asked for");
+    assert!((0..100_000).any(|_| is_written_silently(fabric, file)), "each write is asked for");
+}
+
+fn is_written_silently(fabric: &Fabric, file: &File) -> bool {
+    let before = fabric.nodes.calls();
+    file.write_all_at(b"x", 0).expect("write");
+    fabric.nodes.calls() == before
 }
 
 #[test]
@@ -396,6 +397,24 @@ fn what_is_written_synchronously_is_in_the_store() {
                 assert_eq!(fs::read(fabric.lower.join("f")).expect("read"), [byte]);
             }
         }
+    });
+}
+
+#[test]
+fn who_writes_seldom_to_a_large_store_does_not_wait_for_it() {
+    in_private_namespace("who_writes_seldom_to_a_large_store_does_not_wait_for_it", || {
+        let fabric = Fabric::start(2, Shared::Directory, |lower| {
+            shell(lower, "mount -t tmpfs -o size=20g none .");
+        });
+        let file = open(&fabric.at(1, "f"));
+        take(&fabric, &file);
+        // Each is told a moment later, which a busy machine may count as asking.
+        let is_silent_after_a_pause = |_| {
+            std::thread::sleep(std::time::Duration::from_millis(300));
+            is_written_silently(&fabric, &file)
+        };
+        assert!((0..20).any(is_silent_after_a_pause), "each write is asked for");
+        shell(&fabric.lower, "umount --lazy \"$PWD\"");
     });
 }
 

@@ -588,6 +588,8 @@ pub enum Room {
     Ample {
         /// But not for these users, who are near their quotas.
         but: Vec<u32>,
+        /// How long it would take others to fill it, at the least; milliseconds.
+        for_ms: u16,
     },
     /// Each change is to be asked for, so that its maker is the one to hear `ENOSPC` or `EDQUOT`.
     Short,

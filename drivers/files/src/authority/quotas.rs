@@ -13,7 +13,7 @@ use crate::{held::changes, lock, mapped::is_written_back};
 use dunix_ids::{Ino, NodeId};
 use dunix_volume::{Ledger, Weight, ledger::Amounts};
 use dunix_wire::{
-    files::{Errno, FileReply, FileRequest, Name, Room},
+    files::{Errno, FileReply, FileRequest, Name},
     quotas::{Amount, Quota, QuotaChange},
 };
 use rustix::fs::FallocateFlags;
@@ -350,14 +350,18 @@ impl Quotas {
         Some((attr.ino, self.store.weigh(attr.ino)))
     }
 
-    /// For whom there is room, in a volume that has some.
-    pub(super) fn room(&self) -> Room {
-        let but: Vec<u32> = self.lock().ledger.near_limit(MARGIN).collect();
-        if but.len() > NEAR_MAX { Room::Short } else { Room::Ample { but } }
+    /// The users who have little left; `None`: too many.
+    pub(super) fn near_limits(&self) -> Option<Vec<u32>> {
+        let near: Vec<u32> = self.lock().ledger.near_limit(MARGIN).collect();
+        (near.len() <= NEAR_MAX).then_some(near)
+    }
+
+    pub(super) fn has_limits(&self) -> bool {
+        self.lock().ledger.has_limits()
     }
 
     fn is_weighed(&self, request: &FileRequest) -> bool {
-        changes(request) && self.lock().ledger.has_limits()
+        changes(request) && self.has_limits()
     }
 
     fn weigh_nameless(&self, ledger: &mut Ledger) {

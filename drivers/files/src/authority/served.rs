@@ -28,6 +28,9 @@ use tokio::sync::Notify;
 /// With fewer bytes free, or room for fewer files, each write is asked for.
 const BYTES_FREE_MIN: u64 = 256 << 20;
 const FILES_FREE_MIN: u64 = 1 << 14;
+/// How long it is taken to last until others have filled so much, milliseconds; and any more.
+const FILLED_IN_MS: u16 = 100;
+const FILLED_IN_MS_MAX: u16 = 2000;
 /// How long it is known what is free.
 const ROOM_KNOWN: Duration = Duration::from_millis(10);
 /// How long each write is asked for after one was lost.
@@ -46,14 +49,14 @@ pub(crate) struct Served {
     /// Locked before the store's state where both are.
     leases: Mutex<Leases>,
     losses: Mutex<Losses<NodeId>>,
-    /// Whether the store has room, and until when that is taken to be so.
-    has_room: Mutex<(bool, Instant)>,
+    /// How many times the least that is ample the store has free, and until when that is taken to be so.
+    margins: Mutex<(u64, Instant)>,
 }
 
 impl Served {
     /// May block.
     pub(crate) fn new(me: NodeId, store: Arc<dyn Serve>) -> Arc<Served> {
-        let has_room = Mutex::new((false, Instant::now()));
+        let margins = Mutex::new((0, Instant::now()));
         let quotas = Quotas::of(me, Arc::clone(&store));
         Arc::new(Served {
             store,
@@ -64,7 +67,7 @@ impl Served {
             claims: Mutex::default(),
             leases: Mutex::default(),
             losses: Mutex::default(),
-            has_room,
+            margins,
         })
     }
 
@@ -249,7 +252,7 @@ impl Served {
         tracing::warn!(%from, ?errno, request = ?done.request, "what a node did cannot be done here");
         done.request.inodes().for_each(|ino| lock(&self.losses).note(from, ino, errno));
         if data_of(done.request).next().is_some() {
-            *lock(&self.has_room) = (false, Instant::now() + SHORT_AFTER_LOSS);
+            *lock(&self.margins) = (0, Instant::now() + SHORT_AFTER_LOSS);
         }
         // Its node has counted it for the attributes.
         outcome.recalling(data_of(done.request).map(|ino| (from, Recall::Attr(ino))))
@@ -322,21 +325,27 @@ impl Served {
 
     /// Whether a node may write by itself. May block.
     pub(crate) fn room(&self, from: NodeId) -> Room {
-        let (has_room, until) = &mut *lock(&self.has_room);
+        let (margins, until) = &mut *lock(&self.margins);
         if *until <= Instant::now() {
             let outcome = self.answer(from, &FileRequest::Statfs, &[], Effort::Any);
-            *has_room = match outcome.map(|outcome| outcome.answer.result) {
+            *margins = match outcome.map(|outcome| outcome.answer.result) {
                 Ok(Ok(FileReply::Statfs(sizes))) => {
                     let free = sizes.blocks_available.saturating_mul(sizes.block_bytes.into());
                     // Some file systems do not count files.
-                    free >= BYTES_FREE_MIN
-                        && (sizes.files == 0 || sizes.files_free >= FILES_FREE_MIN)
+                    let has_files = sizes.files == 0 || sizes.files_free >= FILES_FREE_MIN;
+                    if has_files { free / BYTES_FREE_MIN } else { 0 }
                 }
-                _ => false,
+                _ => 0,
             };
             *until = Instant::now() + ROOM_KNOWN;
         }
-        if *has_room { self.quotas.room() } else { Room::Short }
+        let Some(but) = self.quotas.near_limits().filter(|_| *margins > 0) else {
+            return Room::Short;
+        };
+        // A quota may be much nearer.
+        let margins = if self.quotas.has_limits() { 1 } else { *margins };
+        let for_ms = FILLED_IN_MS.saturating_mul(margins.try_into().unwrap_or(u16::MAX));
+        Room::Ample { but, for_ms: for_ms.min(FILLED_IN_MS_MAX) }
     }
 
     /// [`Serve::release`].

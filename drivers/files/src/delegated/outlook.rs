@@ -6,8 +6,6 @@ use crate::host;
 use dunix_wire::files::{FileAnswer, Offer, Room, Time};
 use std::time::{Duration, Instant};
 
-/// How long it is believed that there is room. Who writes less often asks for each write, and loses little by it.
-const ROOM_BELIEVED: Duration = Duration::from_millis(100);
 /// How long the quickest answer tells the time: clocks drift, and are set.
 const TIME_BELIEVED: Duration = Duration::from_secs(1);
 /// How long it is believed that no other node works in a directory.
@@ -56,13 +54,13 @@ impl Outlook {
 
     /// Whether there was room for a user's files when the authority said so last.
     pub(super) fn had_room(&self, user: u32) -> bool {
-        matches!(&self.room, Some((Room::Ample { but }, _)) if !but.contains(&user))
+        matches!(&self.room, Some((Room::Ample { but, .. }, _)) if !but.contains(&user))
     }
 
     /// Whether a write to a user's file will not fail when it is told.
     pub(super) fn has_room(&self, user: u32) -> bool {
-        self.had_room(user)
-            && self.room.as_ref().is_some_and(|(_, heard)| heard.elapsed() < ROOM_BELIEVED)
+        let Some((Room::Ample { for_ms, .. }, heard)) = self.room else { return false };
+        self.had_room(user) && heard.elapsed().as_millis() < for_ms.into()
     }
 }
 
@@ -70,6 +68,16 @@ impl Outlook {
 mod tests {
     use super::*;
     use dunix_wire::files::FileReply;
+
+    #[test]
+    fn room_is_believed_for_as_long_as_was_said() {
+        let heard = Instant::now() - Duration::from_millis(500);
+        let believed = [(100, 0), (u16::MAX, 0), (u16::MAX, 7)].map(|(for_ms, user)| {
+            let room = Some((Room::Ample { but: vec![7], for_ms }, heard));
+            Outlook { room, ..Outlook::default() }.has_room(user)
+        });
+        assert_eq!(believed, [false, true, false]);
+    }
 
     #[test]
     fn a_slow_answer_sets_no_time_back_and_a_clock_does() {
