@@ -1,4 +1,5 @@
 //! Directories whose files are read when they have been looked up, as headers and modules are; make(1) and ls(1) only look.
+//! A directory that is new is taken to be as those before it were.
 //!
 //! Invariant: a directory is no longer one when [`SCORE_MAX`] files in a row were found there and not read.
 
@@ -19,6 +20,8 @@ pub(crate) struct Habits {
     found: VecDeque<(Ino, Ino)>,
     /// By directory; the latest first.
     scores: VecDeque<(Ino, u8)>,
+    /// Of all directories together.
+    score: u8,
 }
 
 impl Habits {
@@ -41,22 +44,26 @@ impl Habits {
     }
 
     fn count_against(&mut self, dir: Ino) {
-        if let Some(score) = take(&mut self.scores, dir) {
-            put(&mut self.scores, dir, score.saturating_sub(1));
-        }
+        self.count(dir, |score| score.saturating_sub(1));
+    }
+
+    fn count(&mut self, dir: Ino, change: fn(u8) -> u8) {
+        let score = take(&mut self.scores, dir).unwrap_or(self.score);
+        put(&mut self.scores, dir, change(score));
+        self.score = change(self.score);
     }
 
     /// A file is opened for reading.
     pub(crate) fn note_read(&mut self, file: Ino) {
         if let Some(dir) = take(&mut self.found, file) {
-            let score = take(&mut self.scores, dir).unwrap_or(0);
-            put(&mut self.scores, dir, SCORE_MAX.min(score + 2));
+            self.count(dir, |score| SCORE_MAX.min(score + 2));
         }
     }
 
     /// Whether the next file that is found in a directory is likely to be read.
     pub(crate) fn is_read(&self, dir: Ino) -> bool {
-        self.scores.iter().any(|&(of, score)| of == dir && score >= SCORE_ENOUGH)
+        let own = self.scores.iter().find(|(of, _)| *of == dir);
+        own.map_or(self.score, |(_, score)| *score) >= SCORE_ENOUGH
     }
 }
 
@@ -83,6 +90,20 @@ mod tests {
             if number < 50 {
                 habits.note_read(Ino(number));
             }
+        }
+    }
+
+    #[test]
+    fn a_new_directory_is_as_the_last_ones_and_a_known_one_as_it_was() {
+        let (mut habits, looked_at) = (Habits::default(), Ino(1));
+        habits.note_found(looked_at, Ino(100));
+        for number in 2..20 {
+            assert_eq!(habits.is_read(Ino(number)), (4..16).contains(&number), "{number}");
+            habits.note_found(Ino(number), Ino(100 + number));
+            if number < 10 {
+                habits.note_read(Ino(100 + number));
+            }
+            assert!(!habits.is_read(looked_at));
         }
     }
 }
