@@ -59,6 +59,16 @@ pub const APPENDED: u64 = i64::MAX.cast_unsigned() - 0xd703;
 /// and costs a question and a recall. A prime: files that are written in turn all have theirs.
 pub const APPENDS_PER_LOOK: u64 = 7;
 
+/// In the upper 16 bits of a directory's `st_blocks`: the kernel keeps these attributes while other nodes change the entries. Who is to be told
+/// times, size or links has it ask (`AT_STATX_FORCE_SYNC`); that answer is true, also if it has this again.
+pub const OLD_TIMES: u64 = 0x7d17 << 48;
+
+/// A directory's own `st_blocks`, if that has [`OLD_TIMES`].
+#[must_use]
+pub fn without_old_times(blocks: u64) -> Option<u64> {
+    Some(blocks ^ OLD_TIMES).filter(|own| own >> 48 == 0)
+}
+
 /// Whether a write with these flags of pwritev2(2) appends. `is_opened_so`: its description has `O_APPEND`.
 #[must_use]
 pub fn appends(flags: u64, is_opened_so: impl FnOnce() -> bool) -> bool {

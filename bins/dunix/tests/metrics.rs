@@ -117,6 +117,39 @@ print(os.waitpid(child, os.WNOHANG), os.waitpid(-1, os.WNOHANG))";
     assert_eq!((found.as_str(), after), ("(0, 0) (0, 0)\n", before));
 }
 
+/// As compilers do with the folder of their sources, in which others put objects.
+#[test]
+fn who_passes_through_a_folder_does_not_hear_of_each_new_file() {
+    const FILES: usize = 200;
+    const SENT: &str = "dunix_messages_total{peer=\"n2\",topic=\"files\",direction=\"sent\"}";
+    let name = format!("passed-{}", std::process::id());
+    let Some(lab) = start(&name, 2) else { return };
+    let at = |node, first: &str, each: &str| {
+        let script = format!("{first}; echo; while read name; do {each} || exit; echo; done");
+        let run = ["run", "--fabric", &name, "--node", node, "--env", "DUNIX_PLACE=local"];
+        let mut command = Command::new(env!("CARGO_BIN_EXE_dunix"));
+        command.args(run).args(["sh", "-c", &script]).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut shell = command.spawn().unwrap();
+        shell.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+        shell
+    };
+    let maker = at("n1", "mkdir /tmp/busy; : > /tmp/busy/source", ": > /tmp/busy/$name");
+    let mut shells = [maker, at("n2", ":", "[ -r /tmp/busy/source ]")];
+    let sent = || value(&dunix(&name, &["metrics", "--node", "n1"]), SENT);
+    let before = sent();
+    for number in 0..FILES {
+        for shell in &mut shells {
+            writeln!(shell.stdin.as_ref().unwrap(), "{number}").unwrap();
+            shell.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+        }
+    }
+    let messages = sent() - before;
+    shells.iter_mut().for_each(|shell| drop(shell.wait()));
+    end(lab);
+    // A recall and an answer for each would be 400.
+    assert!(messages < 50.0, "{messages}");
+}
+
 /// Who reads about a process in /proc asks its node, and no other.
 #[test]
 fn files_of_a_process_cost_messages_to_its_node_only() {

@@ -5,7 +5,7 @@
 //! record [full](Held::is_full) has everything forgotten.
 
 use crate::{
-    mount::{Folders, Leased, Listings, Rights},
+    mount::{Folders, Leased, Listings, Passages, Rights},
     opens::Opens,
     sightings::Sightings,
     sizes::Sizes,
@@ -49,6 +49,7 @@ pub(crate) struct Held {
     pub(crate) names: HashMap<Ino, Names>,
     pub(crate) names_count: usize,
     folders: Folders,
+    pub(crate) passages: Passages,
     /// Directories whose names this node is changing: its kernel has them locked.
     pub(crate) changing: HashMap<Ino, u32>,
     pub(crate) changes: OwnChanges,
@@ -146,8 +147,16 @@ pub(crate) struct Lent {
     pub(crate) bare: bool,
     /// Its attributes, and after how many changes of this node's own they were asked for.
     pub(crate) attr: Option<(Attr, u64)>,
+    /// It is a [passage](Passages): times, size and links may be others by now.
+    is_passed: bool,
     /// Where its only name was then.
     folder: Option<Ino>,
+}
+
+impl Lent {
+    fn without_attr(at: Instant, bare: bool) -> Lent {
+        Lent { at, bare, attr: None, is_passed: false, folder: None }
+    }
 }
 
 /// A request, as far as it decides what is noted of its answer.
@@ -158,6 +167,8 @@ pub(crate) struct Noted {
     pub(crate) naming: Option<(Ino, Name)>,
     /// The count of [`Held::changes`] when it was asked, or if it changes something, when it was answered.
     pub(crate) changes: u64,
+    /// It has asked for rights alone.
+    pub(crate) passes: bool,
     /// Something was recalled while the answer was on its way.
     pub(crate) recalled: bool,
 }
@@ -180,7 +191,10 @@ impl Held {
         for recall in recalls {
             match *recall {
                 Recall::End(ino, _) | Recall::Pages(ino) | Recall::Attr(ino) => {
-                    self.leased.entry(ino).and_modify(|lent| lent.attr = None);
+                    let lent = self.leased.get_mut(&ino).and_then(|lent| lent.attr.take());
+                    if lent.is_some_and(|(attr, _)| attr.kind == Kind::Directory) {
+                        self.passages.note_recall(ino);
+                    }
                 }
                 Recall::Names(dir, part) => self.folders.forget(dir, Some(part)),
                 Recall::AllNames(dir) => self.folders.forget(dir, None),
@@ -269,7 +283,7 @@ impl Held {
 
     /// The attributes of an inode, if they are lent and this node has not changed them since.
     pub(crate) fn attr(&self, ino: Ino) -> Option<Attr> {
-        let lent = self.leased.get(&ino)?;
+        let lent = self.leased.get(&ino).filter(|lent| !lent.is_passed)?;
         let (attr, changes) = lent.attr?;
         (self.changes.last_of(ino, lent.folder) <= changes).then_some(attr)
     }
@@ -281,7 +295,7 @@ impl Held {
         self.attr(folder).filter(|_| last <= changes)
     }
 
-    /// The time of change that is lent of an inode. This node may have changed it since.
+    /// The time of change that is lent of an inode. This node may have changed it since; others, too, if it is a passage that is not listed.
     pub(crate) fn date(&self, ino: Ino) -> Option<Time> {
         Some(self.leased.get(&ino)?.attr?.0.mtime)
     }
@@ -318,7 +332,7 @@ impl Held {
 
     /// Notes what the kernel is about to get; of what cannot be noted, the lease is taken.
     pub(crate) fn note(&mut self, reply: &mut FileReply, request: Noted) {
-        let Noted { opening, naming, changes, recalled } = request;
+        let Noted { opening, naming, changes, passes, recalled } = request;
         let (at, folder) = (Instant::now(), naming.as_ref().map(|(dir, _)| *dir));
         self.note_name(reply, naming, changes, at);
         if let FileReply::Entry(attr, _) | FileReply::Created { attr, .. } = reply {
@@ -338,21 +352,20 @@ impl Held {
             }
             (FileReply::Entry(attr, lease) | FileReply::Attr(attr, lease), _) if lease.attr => {
                 let folder = folder.filter(|_| attr.nlink == 1 || attr.kind == Kind::Directory);
-                let lent = Lent { at, bare: !attr.xattrs, attr: Some((*attr, changes)), folder };
-                self.leased.insert(attr.ino, lent);
+                if passes {
+                    self.passages.note_answer(attr.ino, attr.ctime);
+                }
+                let (bare, lent) = (!attr.xattrs, Some((*attr, changes)));
+                self.leased
+                    .insert(attr.ino, Lent { at, bare, attr: lent, is_passed: passes, folder });
             }
             (&FileReply::Opened { handle, cached }, Some((Some(ino), open))) => {
-                self.leased.entry(ino).or_insert(Lent {
-                    at,
-                    bare: false,
-                    attr: None,
-                    folder: None,
-                });
+                self.leased.entry(ino).or_insert(Lent::without_attr(at, false));
                 self.opens.add(handle, ino, open, cached && !recalled);
             }
             (&FileReply::Created { ref attr, handle, lease, cached }, Some((_, open))) => {
                 let bare = lease.attr && !attr.xattrs;
-                self.leased.insert(attr.ino, Lent { at, bare, attr: None, folder: None });
+                self.leased.insert(attr.ino, Lent::without_attr(at, bare));
                 self.opens.add(handle, attr.ino, open, cached && !recalled);
             }
             _ => {}
@@ -380,6 +393,7 @@ impl Held {
         self.listed.remove(&ino);
         self.listings.forget(ino);
         self.rights.forget(ino);
+        self.passages.forget(ino);
         self.names_count -= self.names.remove(&ino).map_or(0, |names| names.len());
     }
 
@@ -422,6 +436,7 @@ pub(crate) fn changes(request: &FileRequest) -> bool {
         request,
         FileRequest::Lookup { .. }
             | FileRequest::Getattr { .. }
+            | FileRequest::Rights { .. }
             | FileRequest::Readlink { .. }
             | FileRequest::Open { open: OpenMode { truncate: false, .. }, .. }
             | FileRequest::Read { .. }
@@ -527,7 +542,7 @@ mod tests {
             let mut reply = FileReply::Entry(attr, Lease { attr: true, entry: true });
             held.note(
                 &mut reply,
-                Noted { opening: None, naming: None, changes: 0, recalled: false },
+                Noted { opening: None, naming: None, changes: 0, passes: false, recalled: false },
             );
         }
         (held, attr)

@@ -722,6 +722,7 @@ fn only_reads(request: &FileRequest) -> bool {
         request,
         FileRequest::Lookup { .. }
             | FileRequest::Getattr { .. }
+            | FileRequest::Rights { .. }
             | FileRequest::Readlink { .. }
             | FileRequest::Read { .. }
             | FileRequest::Readdir { .. }

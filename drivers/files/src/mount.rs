@@ -19,6 +19,7 @@ mod listings;
 mod near;
 mod openers;
 mod outliving;
+mod passages;
 mod patient;
 mod prefetch;
 mod rights;
@@ -28,6 +29,7 @@ mod telling;
 pub(crate) use folders::Folders;
 pub(crate) use leased::Leased;
 pub(crate) use listings::Listings;
+pub(crate) use passages::Passages;
 pub(crate) use rights::Rights;
 
 use crate::{
@@ -514,6 +516,7 @@ impl Volume for Mount {
             leaving,
             watches: matches!(request, FileRequest::Watch { .. }),
             reads: matches!(request, FileRequest::Read { .. }),
+            passes: false,
             reads_symlink: matches!(request, FileRequest::Readlink { .. }),
             lists: match request {
                 FileRequest::Readdir { ino, .. } => Some(ino),

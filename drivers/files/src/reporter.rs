@@ -326,7 +326,10 @@ fn former_entry(held: &mut Held, attr: Attr) -> Instead {
         return Instead::Former(attr);
     }
     let mut entry = FileReply::Entry(attr, Lease::default());
-    held.note(&mut entry, Noted { opening: None, naming: None, changes: 0, recalled: true });
+    held.note(
+        &mut entry,
+        Noted { opening: None, naming: None, changes: 0, passes: false, recalled: true },
+    );
     Instead::Answer(Ok(entry))
 }
 

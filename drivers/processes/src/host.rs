@@ -1,12 +1,12 @@
 //! What the host knows of a guest: `/proc` and descriptors, read as root of the node.
 
 use crate::taken::Taken;
-use dunix_guest_abi::proc_text::PEAKS;
+use dunix_guest_abi::{proc_text::PEAKS, tree::without_old_times};
 use dunix_linux::shortage::{numbers_in, or_nothing};
 use dunix_linux::signal::queue_to_thread;
 use dunix_linux::{Errno, Result};
 use dunix_wire::processes::{Credentials, Rusage};
-use rustix::fs::OFlags;
+use rustix::fs::{AtFlags, OFlags, StatxFlags, StatxTimestamp, fstat, statx};
 use rustix::process::{Pid as HostPid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -415,6 +415,22 @@ pub(crate) fn arguments(host_pid: u32) -> Vec<String> {
         words.pop();
     }
     words
+}
+
+/// fstat(2), without [old times](dunix_guest_abi::tree::OLD_TIMES). May wait for the tree.
+pub(crate) fn status_of_file(file: impl AsFd) -> Result<rustix::fs::Stat> {
+    let mut stat = fstat(&file)?;
+    if without_old_times(stat.st_blocks.cast_unsigned()).is_some() {
+        let flags = AtFlags::EMPTY_PATH | AtFlags::STATX_FORCE_SYNC;
+        let now = statx(&file, c"", flags, StatxFlags::BASIC_STATS)?;
+        let time = |time: StatxTimestamp| (time.tv_sec, time.tv_nsec.into());
+        (stat.st_atime, stat.st_atime_nsec) = time(now.stx_atime);
+        (stat.st_mtime, stat.st_mtime_nsec) = time(now.stx_mtime);
+        (stat.st_ctime, stat.st_ctime_nsec) = time(now.stx_ctime);
+        (stat.st_nlink, stat.st_size) = (now.stx_nlink.into(), now.stx_size.cast_signed());
+        stat.st_blocks = without_old_times(now.stx_blocks).unwrap_or(now.stx_blocks).cast_signed();
+    }
+    Ok(stat)
 }
 
 #[cfg(test)]

@@ -9,6 +9,10 @@ pub const AT_SYMLINK_NOFOLLOW: u64 = 0x100;
 pub const AT_EMPTY_PATH: u64 = 0x1000;
 /// The kernel tells what it has of a file's status, and asks no server.
 pub const AT_STATX_DONT_SYNC: u64 = 0x4000;
+/// The file system is asked, whatever the kernel has.
+pub const AT_STATX_FORCE_SYNC: u64 = 0x2000;
+/// What would be mounted on demand is not.
+pub const AT_NO_AUTOMOUNT: u64 = 0x800;
 const AT_SYMLINK_FOLLOW: u64 = 0x400;
 
 /// A path among the arguments of a call.

@@ -4,7 +4,7 @@
 pub const S_IFREG: u32 = 0o100_000;
 const S_IFMT: u32 = 0o170_000;
 /// `STATX_BASIC_STATS`.
-const BASIC: u64 = 0x7ff;
+pub const BASIC: u64 = 0x7ff;
 
 /// `struct stat` of x86-64, without padding.
 #[repr(C)]
@@ -100,6 +100,36 @@ impl Stat {
         words[17] = pair(major_and_minor(self.dev));
         words
     }
+
+    /// The reverse of [`Stat::extended`].
+    #[must_use]
+    pub fn of_extended(words: &[u64; 32]) -> Stat {
+        let halves = |at: usize| [words[at] & 0xffff_ffff, words[at] >> 32];
+        let time = |at: usize| [words[at], halves(at + 1)[0]];
+        let int = |half: u64| u32::try_from(half).unwrap_or_default();
+        let ([nlink, uid], [gid, mode]) = (halves(2), halves(3));
+        Stat {
+            dev: packed(halves(17)),
+            ino: words[4],
+            nlink,
+            mode: int(mode & 0xffff),
+            uid: int(uid),
+            gid: int(gid),
+            rdev: packed(halves(16)),
+            size: words[5],
+            blksize: halves(0)[1],
+            blocks: words[6],
+            atime: time(8),
+            mtime: time(14),
+            ctime: time(12),
+            ..Stat::default()
+        }
+    }
+}
+
+/// makedev(3).
+fn packed([major, minor]: [u64; 2]) -> u64 {
+    (major & 0xfff) << 8 | (major & 0xffff_f000) << 32 | minor & 0xff | (minor & 0xffff_ff00) << 12
 }
 
 /// The parts of a device's number (makedev(3)).
@@ -122,5 +152,16 @@ mod tests {
         let words = stat.extended();
         assert_eq!(words[2..4], [7 << 32 | 1, 0o020_620 << 32 | 5]);
         assert_eq!(words[14..18], [1_700_000_000, 5, 300 << 32 | 0x88, 24 << 32]);
+    }
+
+    #[test]
+    fn stat_tells_the_same() {
+        let distinct: [u64; 32] = core::array::from_fn(|at| (at as u64 + 1) * 0x1001_0000_2001);
+        let words = Stat::of_extended(&distinct).extended();
+        for at in [2, 4, 5, 6, 8, 12, 14, 16, 17] {
+            assert_eq!(words[at], distinct[at], "word {at}");
+        }
+        assert_eq!(words[3], distinct[3] & 0xffff_ffff_ffff);
+        assert_eq!([9, 13, 15].map(|at| words[at]), [10, 14, 16].map(|number| number * 0x2001));
     }
 }

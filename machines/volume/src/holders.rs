@@ -48,11 +48,26 @@ struct Holding {
     direct_opens: u32,
     blind_opens: u32,
     pages: bool,
-    attr: bool,
+    attr: Attributes,
     listing: bool,
 }
 
+/// Which of an inode's a node may keep.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+enum Attributes {
+    #[default]
+    None,
+    All,
+    /// Those of a directory that stay when its entries change.
+    Rights,
+}
+
 impl Holding {
+    /// Returns whether it had any.
+    fn take_attr(&mut self) -> bool {
+        core::mem::take(&mut self.attr) != Attributes::None
+    }
+
     fn is_empty(self) -> bool {
         self == Holding::default()
     }
@@ -215,13 +230,22 @@ impl Holders {
 
     /// Notes that `node` was told attributes of `ino` that it may keep.
     pub fn lend_attr(&mut self, ino: Ino, node: NodeId) {
-        self.inodes.entry(ino).or_default().obtain(node).attr = true;
+        self.inodes.entry(ino).or_default().obtain(node).attr = Attributes::All;
     }
 
-    /// Whether `node` may keep attributes of `ino`.
+    /// The same of a directory, whose entries may change without a word to that node, unless it holds more already.
+    pub fn lend_rights(&mut self, dir: Ino, node: NodeId) {
+        let holding = self.inodes.entry(dir).or_default().obtain(node);
+        if holding.attr == Attributes::None {
+            holding.attr = Attributes::Rights;
+        }
+    }
+
+    /// Whether `node` may keep all attributes of `ino`.
     #[must_use]
     pub fn has_attr(&self, ino: Ino, node: NodeId) -> bool {
-        self.inodes.get(&ino).and_then(|nodes| nodes.get(node)).is_some_and(|holding| holding.attr)
+        let holding = self.inodes.get(&ino).and_then(|nodes| nodes.get(node));
+        holding.is_some_and(|holding| holding.attr == Attributes::All)
     }
 
     /// Whether another node than `node` has looked at an inode.
@@ -261,8 +285,9 @@ impl Holders {
     /// What the others are to forget before `node` gets an inode. They hold it until it is [handed](Holders::handed): that may not come about.
     #[must_use]
     pub fn before_handing(&self, ino: Ino, node: NodeId) -> Vec<(NodeId, Recall)> {
-        let knowers =
-            self.others(ino, node).filter(|(_, holding)| holding.attr || holding.cached_opens > 0);
+        let knowers = self
+            .others(ino, node)
+            .filter(|(_, holding)| holding.attr != Attributes::None || holding.cached_opens > 0);
         let keepers = self.names.keepers(ino).into_iter().filter(move |of| *of != node);
         let mut recalls: Vec<_> = knowers
             .map(move |(of, _)| (of, Recall::Attr(ino)))
@@ -368,7 +393,7 @@ impl Holders {
                 if node != by && holding.cached_opens + holding.direct_opens > 0 {
                     changed.recalls.push((node, Recall::Fleeting(ino)));
                 }
-                if core::mem::take(&mut holding.attr) {
+                if holding.take_attr() {
                     changed.recalls.push(self.pending.note(node, Recall::Attr(ino)));
                 }
                 return !holding.is_empty();
@@ -378,13 +403,13 @@ impl Holders {
                 // have brought back what was there then. Of the attributes it knows.
                 changed.drop_own |= holding.pages || holding.direct_opens > 1;
             } else {
-                let maps = holding.pages || holding.direct_opens > 0;
+                let (maps, had_attr) =
+                    (holding.pages || holding.direct_opens > 0, holding.take_attr());
                 if node != by && maps {
                     changed.recalls.push(self.pending.note(node, Recall::Pages(ino)));
-                } else if holding.attr {
+                } else if had_attr {
                     changed.recalls.push(self.pending.note(node, Recall::Attr(ino)));
                 }
-                holding.attr = false;
             }
             if node != by || !from_cache {
                 // What is open may be cached again at any time.
@@ -420,17 +445,18 @@ impl Holders {
 
     /// Attributes of `ino` were changed by `by`, whose kernel knows.
     pub fn changed_attr(&mut self, ino: Ino, by: NodeId) -> Vec<(NodeId, Recall)> {
-        self.take_back(
-            ino,
-            Some(by),
-            |holding| core::mem::take(&mut holding.attr),
-            Recall::Attr(ino),
-        )
+        self.take_back(ino, Some(by), Holding::take_attr, Recall::Attr(ino))
+    }
+
+    /// The same by a change of the entries of `dir`: who holds only its [rights](Holders::lend_rights) is not told.
+    pub fn changed_times(&mut self, dir: Ino, by: NodeId) -> Vec<(NodeId, Recall)> {
+        let take = |holding: &mut Holding| holding.attr == Attributes::All && holding.take_attr();
+        self.take_back(dir, Some(by), take, Recall::Attr(dir))
     }
 
     /// Privileges of `ino` went with a change of its data: no kernel knows, the writer's neither.
     pub fn lost_privilege(&mut self, ino: Ino) -> Vec<(NodeId, Recall)> {
-        self.take_back(ino, None, |holding| core::mem::take(&mut holding.attr), Recall::Attr(ino))
+        self.take_back(ino, None, Holding::take_attr, Recall::Attr(ino))
     }
 
     /// Recalls what `take` takes of each node's holding, `but` one's.
@@ -549,6 +575,25 @@ mod tests {
     const A: NodeId = NodeId(1);
     const B: NodeId = NodeId(2);
     const F: Ino = Ino(9);
+
+    #[test]
+    fn rights_outlast_changes_of_entries_and_no_others() {
+        let mut holders = Holders::default();
+        holders.lend_rights(F, A);
+        assert_eq!(holders.changed_times(F, B), []);
+        assert!(holders.is_known_elsewhere(F, B) && !holders.has_attr(F, A));
+        assert_eq!(holders.before_handing(F, B), [(A, Recall::Attr(F))]);
+        assert_eq!(holders.changed_attr(F, B), [(A, Recall::Attr(F))]);
+
+        let mut holders = Holders::default();
+        holders.lend_attr(F, A);
+        holders.lend_rights(F, A);
+        assert_eq!(holders.changed_times(F, B), [(A, Recall::Attr(F))]);
+        holders.lend_rights(F, A);
+        assert_eq!(holders.changed_times(F, B), [(A, Recall::Attr(F))], "that one is not over");
+        holders.recalled(&[(A, Recall::Attr(F))], holders.turn());
+        assert_eq!(holders.changed_times(F, B), []);
+    }
 
     #[test]
     fn readers_elsewhere_are_recalled_even_after_they_closed() {

@@ -314,6 +314,8 @@ pub enum FileRequest {
     /// [`FileReply::Bytes`], none. The asker's kernel has given a lease of the file: others' opens are to [break](FileCall::Break) it.
     /// `EAGAIN` if another node has the file open in a way that does.
     Lease { ino: Ino, lease: FileLease },
+    /// As [`FileRequest::Getattr`], of a directory. The lease need not be recalled when only entries change, and with them times, size and links.
+    Rights { ino: Ino },
 }
 
 /// What a node's kernel has given of a file (fcntl(2), "Leases").
@@ -381,6 +383,7 @@ impl FileRequest {
             | FileRequest::Rmdir { parent, .. }
             | FileRequest::Create { parent, .. } => [Some(parent), None],
             FileRequest::Getattr { ino }
+            | FileRequest::Rights { ino }
             | FileRequest::Setattr { ino, .. }
             | FileRequest::Readlink { ino }
             | FileRequest::Open { ino, .. }

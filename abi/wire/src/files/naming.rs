@@ -37,6 +37,7 @@ impl FileRequest {
             FileRequest::Getxattr { .. } => "getxattr",
             FileRequest::Listxattr { .. } => "listxattr",
             FileRequest::Removexattr { .. } => "removexattr",
+            FileRequest::Rights { .. } => "rights",
         }
     }
 }

@@ -3,7 +3,9 @@
 use super::{Ask, Outcome, Verdict};
 use dunix_ids::Ino;
 use dunix_volume::{Content, owners};
-use dunix_wire::files::{By, Errno, FileReply, Kind, SetAttr, SetTime, XATTR_BYTES_MAX, is_acl};
+use dunix_wire::files::{
+    By, Errno, FileReply, Kind, Lease, SetAttr, SetTime, XATTR_BYTES_MAX, is_acl,
+};
 
 impl Ask<'_> {
     pub(super) fn getattr(self, ino: Ino) -> Verdict {
@@ -12,6 +14,20 @@ impl Ask<'_> {
             Ok((attr, self.lease(state, ino, None)))
         })?;
         Ok(Outcome::of(FileReply::Attr(self.present(attr)?, lease)))
+    }
+
+    pub(super) fn rights(self, dir: Ino) -> Verdict {
+        let lent = self.with_state(|state| {
+            let attr = state.tree.attr(dir)?;
+            let is_plain = attr.kind == Kind::Directory
+                && state.tree.last_attr(dir).is_none()
+                && !state.is_left(dir, self.authority.now_ms());
+            Ok(is_plain.then(|| {
+                state.holders.lend_rights(dir, self.from);
+                FileReply::Attr(attr, Lease { attr: true, entry: false })
+            }))
+        })?;
+        lent.map_or_else(|| self.getattr(dir), |reply| Ok(Outcome::of(reply)))
     }
 
     pub(super) fn setattr(self, ino: Ino, set: SetAttr, by: &By) -> Verdict {

@@ -515,6 +515,11 @@ impl State {
         }
     }
 
+    /// Whether a directory has just become a [former parent](State::former_parents).
+    fn is_left(&self, dir: Ino, now_ms: u64) -> bool {
+        self.former_parents.get(&dir).is_some_and(|at_ms| now_ms < at_ms + UNLENT_MS)
+    }
+
     /// What a journal has to have.
     fn all_records(&self) -> impl Iterator<Item = Record> + '_ {
         self.tree.all_records().chain(self.answered.records())
@@ -586,6 +591,7 @@ impl Ask<'_> {
         match request {
             FileRequest::Lookup { parent, name } => self.lookup(*parent, name.check()?),
             FileRequest::Getattr { ino } => self.getattr(*ino),
+            FileRequest::Rights { ino } => self.rights(*ino),
             FileRequest::Setattr { ino, set, by } => self.setattr(*ino, *set, by),
             FileRequest::Readlink { ino } => self.readlink(*ino),
             FileRequest::Mknod { .. } | FileRequest::Mkdir { .. } | FileRequest::Symlink { .. } => {
@@ -725,16 +731,14 @@ impl Ask<'_> {
         }
         let now_ms = self.authority.now_ms();
         let may_keep = |(dir, name)| state.holders.lend_name(dir, name, self.from, now_ms);
-        let is_left =
-            state.former_parents.get(&ino).is_some_and(|at_ms| now_ms < at_ms + UNLENT_MS);
-        Lease { attr: attr && !is_left, entry: entry.is_some_and(may_keep) }
+        Lease { entry: entry.is_some_and(may_keep), attr: attr && !state.is_left(ino, now_ms) }
     }
 
     /// A name in a directory was changed, and with it the directory's attributes.
     fn changed_dir(self, state: &mut State, dir: Ino, name: &[u8]) -> Vec<(NodeId, Recall)> {
         let now_ms = self.authority.now_ms();
         let mut recalls = state.holders.changed_name(dir, name, self.from, now_ms);
-        recalls.extend(state.holders.changed_attr(dir, self.from));
+        recalls.extend(state.holders.changed_times(dir, self.from));
         recalls
     }
 

@@ -17,6 +17,7 @@ use crate::{
 };
 use bytes::Bytes;
 use dunix_fuse::Reply;
+use dunix_guest_abi::tree;
 use dunix_ids::{Ino, VolumeId};
 use dunix_transport::cause;
 use dunix_wire::files::{
@@ -56,6 +57,8 @@ pub(super) struct Errand {
     /// Whether it reads data.
     pub(super) reads: bool,
     pub(super) reads_symlink: bool,
+    /// Whether it has asked for the rights of a [passage](super::passages).
+    pub(super) passes: bool,
     /// The directory that it lists.
     pub(super) lists: Option<Ino>,
     /// Whether it [cuts](crate::mapped::cuts) a file.
@@ -139,7 +142,7 @@ impl Errand {
     }
 
     /// Asks the authority's node, unless this one can answer.
-    pub(super) fn run_there(self, request: FileRequest, payload: &[u8]) {
+    pub(super) fn run_there(mut self, request: FileRequest, payload: &[u8]) {
         if let Some(attr) = self.known_folder(&request) {
             let entry = FileReply::Entry(attr, Lease { attr: true, entry: true });
             return self.finish(FileAnswer::of(Ok(entry)), &[]);
@@ -165,7 +168,15 @@ impl Errand {
                     self.finish(answer, &payload);
                 });
             }
-            Turn::Authority(referred) => {
+            Turn::Authority(mut referred) => {
+                // Only guests have a shim, and only their mounts a porch.
+                if let FileRequest::Getattr { ino } = referred.request
+                    && files.volume == VolumeId::TREE
+                    && files.porch.get().is_some()
+                    && mount.held().passages.has(ino)
+                {
+                    (referred.request, self.passes) = (FileRequest::Rights { ino }, true);
+                }
                 if let Some(listener) = files.questions.get() {
                     listener(self.reply.asker(), mount.files.authority_node());
                 }
@@ -371,8 +382,11 @@ impl Errand {
                     }
                 }
             }
-            let (opening, naming) = (self.opening, self.naming);
-            held.note(reply, Noted { opening, naming, changes, recalled });
+            let (opening, naming, passes) = (self.opening, self.naming, self.passes);
+            held.note(reply, Noted { opening, naming, changes, passes, recalled });
+            if let (FileReply::Attr(attr, Lease { attr: true, .. }), true) = (reply, passes) {
+                attr.blocks |= tree::OLD_TIMES;
+            }
             if held.is_full() && !self.mount.emptying.swap(true, Ordering::Relaxed) {
                 let mount = Arc::clone(&self.mount);
                 self.mount.files.0.runtime.spawn_blocking(move || {

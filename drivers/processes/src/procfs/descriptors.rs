@@ -11,7 +11,7 @@ use crate::node::Node;
 use dunix_ids::{ObjectId, Pid};
 use dunix_linux::{Errno, Result};
 use dunix_wire::processes::{Departure, ProcQuestion, ProcessesAnswer, ProcessesCall};
-use rustix::fs::{AtFlags, CWD, Mode, OFlags, StatxFlags, fstat, makedev, openat, statx};
+use rustix::fs::{AtFlags, CWD, Mode, OFlags, StatxFlags, makedev, openat, statx};
 use std::sync::Arc;
 
 /// The folder of a process that has descriptions, for nodes alone.
@@ -73,7 +73,7 @@ impl Node {
         if has_server && self.arena.shown_device(device) == device {
             return Ok(Vec::new());
         }
-        let stat = fstat(&file)?;
+        let stat = crate::host::status_of_file(&file)?;
         Ok([self.shown_status(&stat), with_removal(text, stat.st_nlink == 0)].concat())
     }
 

@@ -289,6 +289,9 @@ fn describe(thread: &Thread, number: u64, args: [u64; 6]) -> Quick {
     }
     let Some(result) = issue(number, args) else { return Quick::Trap };
     if result == 0 {
+        if status::has_old_times(number, args) {
+            return Quick::Trap;
+        }
         status::translate(thread, number, args);
     }
     Quick::Return(result)

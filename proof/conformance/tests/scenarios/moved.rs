@@ -177,6 +177,9 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("calls_go_by_attributes_set_elsewhere", |lab| {
         same_here(lab, include_str!("recalled.py"), "")
     }),
+    Scenario::new("a_folder_that_is_passed_through_shows_its_changes", |lab| {
+        same_here(lab, include_str!("passed.py"), "")
+    }),
     Scenario::new("masters_hang_up_from_afar", |lab| overlooked(lab, "deserted")),
     Scenario::long("streams_end_for_who_blocks", |lab| ends(lab, "blocking")),
     Scenario::long("streams_end_for_who_polls", |lab| ends(lab, "levels")),

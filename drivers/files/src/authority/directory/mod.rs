@@ -519,7 +519,7 @@ impl<S: Store> Ask<'_, S> {
             }
             // Noted by who asks the authority.
             FileRequest::Watch { .. } | FileRequest::Lease { .. } => Ok(Outcome::bytes(Vec::new())),
-            FileRequest::Getattr { ino } => self.getattr(*ino),
+            FileRequest::Getattr { ino } | FileRequest::Rights { ino } => self.getattr(*ino),
             FileRequest::Setattr { ino, set, by } => self.setattr(*ino, *set, by),
             FileRequest::Readlink { ino } => self.readlink(*ino),
             FileRequest::Setxattr { ino, name, flags, by } => {

@@ -12,6 +12,7 @@ use crate::moving::parked::syscalls::{CHDIR, FCHDIR};
 use crate::node::Node;
 use crate::remote::{DROPPED, learn_names, name_of, shared_inode};
 use dunix_guest_abi::doorbell::NR;
+use dunix_guest_abi::tree::without_old_times;
 use dunix_ids::Ino;
 use dunix_linux::Errno;
 use dunix_wire::files::{Attr, Kind, Name, Time};
@@ -127,7 +128,7 @@ fn attr_if_removed(node: &Node, way: &str) -> Option<Attr> {
         gid: found.stx_gid.checked_sub(node.ids_base)?,
         rdev: 0,
         size: found.stx_size,
-        blocks: found.stx_blocks,
+        blocks: without_old_times(found.stx_blocks).unwrap_or(found.stx_blocks),
         atime: time(found.stx_atime),
         mtime: time(found.stx_mtime),
         ctime: time(found.stx_ctime),

@@ -193,7 +193,7 @@ impl Node {
 
     /// Describes the object as fstat(2) does.
     pub(crate) fn status(&self, object: &Object) -> Result<Done> {
-        let data = self.shown_status(&rustix::fs::fstat(&object.original)?);
+        let data = self.shown_status(&crate::host::status_of_file(&object.original)?);
         Ok(CallOutcome { data, ..CallOutcome::default() })
     }
 

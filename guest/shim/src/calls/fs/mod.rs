@@ -14,6 +14,7 @@
 //! - [`mount`] - mount(2) and kin
 //! - [`stale`] - names that change during a call
 //! - [`recalled`] - attributes that were recalled
+//! - [`old_times`] - attributes that were not
 //! - [`removed`] - names in a removed directory
 
 pub(super) mod entries;
@@ -22,6 +23,7 @@ pub(super) mod fifo;
 pub(super) mod getcwd;
 pub(super) mod inotify;
 pub(super) mod mount;
+pub(super) mod old_times;
 pub(super) mod path;
 pub(super) mod recalled;
 pub(super) mod removed;

@@ -4,10 +4,11 @@
 
 use super::stale::folder_of;
 use crate::host;
-use dunix_shim_core::paths::{self, AT_EMPTY_PATH, AT_SYMLINK_NOFOLLOW, Paths, Place};
+use dunix_shim_core::paths::{
+    self, AT_EMPTY_PATH, AT_NO_AUTOMOUNT, AT_SYMLINK_NOFOLLOW, Paths, Place,
+};
 use dunix_shim_core::{Errno, nr};
 
-const AT_NO_AUTOMOUNT: u64 = 0x800;
 /// Of statx(2). With size or times the kernel would ask after each change of its own, too.
 const MODE_LINKS_AND_OWNER: u64 = 0xe;
 /// The calls that go by the owner of what their paths name.

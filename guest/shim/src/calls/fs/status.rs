@@ -1,6 +1,6 @@
 //! stat(2) and kin: the numbers of the tree, of volumes, of pipes and of sockets are the fabric's; descriptors of another node, by number or by their names in `/dev/fd`.
 
-use super::{entries, path, renumbered};
+use super::{entries, old_times, path, renumbered};
 use crate::arch::frame::Context;
 use crate::arch::gadget;
 use crate::calls::io::remote::{self, Attempt};
@@ -24,13 +24,13 @@ const STATX_INODE: u64 = 32;
 const STAT_INODE: u64 = 8;
 
 /// What a call describes.
-struct Asked {
+pub(super) struct Asked {
     /// The descriptor, or the folder that the path is relative to.
-    fd: i32,
-    path: Option<GuestAddr>,
-    flags: u64,
+    pub(super) fd: i32,
+    pub(super) path: Option<GuestAddr>,
+    pub(super) flags: u64,
     /// Where the answer goes.
-    to: GuestAddr,
+    pub(super) to: GuestAddr,
 }
 
 fn asked(number: u64, args: [u64; 6]) -> Option<Asked> {
@@ -73,6 +73,11 @@ pub(crate) fn is_of_volume(fd: u64) -> bool {
         matches!(stat.file_type(), FileType::Directory | FileType::Regular)
             && fabrics_device(host::uint_arg(stat.dev)).is_some_and(is_volume_device)
     })
+}
+
+/// Whether what the host has told a guest by this call [may be outdated](old_times).
+pub(crate) fn has_old_times(number: u64, args: [u64; 6]) -> bool {
+    asked(number, args).is_some_and(|asked| old_times::are_told(number, &asked))
 }
 
 /// Puts the fabric's number of a file system into what the host has told a guest by this call.
@@ -136,6 +141,12 @@ pub(crate) fn handle(thread: &Thread, context: &Context, number: u64, args: [u64
             || (shared_memory::departures() != since).then_some(Answer::Return(gadget::NOT_BEGUN));
         return of_memory(thread, context, number, &asked).or_else(anew).unwrap_or(answer);
     }
+    let answer = match (answer, asked(number, args)) {
+        (Answer::Return(0), Some(asked)) if old_times::are_told(number, &asked) => {
+            old_times::ask_again(thread, context, (number, args), &asked)
+        }
+        (answer, _) => answer,
+    };
     if !matches!(answer, Answer::Return(0)) {
         return answer;
     }

@@ -5,7 +5,7 @@ use super::{buffers, descriptor, file_limit, terminal};
 use crate::arch::frame::Context;
 use crate::arch::gadget;
 use crate::calls::Answer;
-use crate::calls::fs::{status, truncate};
+use crate::calls::fs::{old_times, status, truncate};
 use crate::calls::mm::spread;
 use crate::calls::net::socket::{self, Sender};
 use crate::calls::time::rest::Transfer;
@@ -679,7 +679,7 @@ pub(crate) fn status(thread: &Thread, mask: SigSet, fd: i32) -> Result<Stat, Err
 }
 
 fn status_here(fd: i32) -> Result<Stat, Errno> {
-    host::fstat(host::fd_arg(fd)).map(status::translated)
+    old_times::fstat(host::fd_arg(fd)).map(status::translated)
 }
 
 /// fstat(2) at the home; `None`: the file is open here, too, or only here.
