@@ -333,12 +333,14 @@ impl State {
         let is_child = asker.is_some_and(|asker| asker.has_begun());
         let young = young.saturating_sub(is_child.into()).saturating_add(self.unseen);
         let parent = asker.and_then(|asker| asker.parent_host_pid).filter(|parent| stays(*parent));
-        let is_parent_counted = || self.sampler.runnable(|pid| Some(pid) == parent) != (0, 0);
-        let young = match asker.map(|asker| asker.role) {
-            // Its parent may be one of them, and waits for it.
-            Some(Role::Step) => young.saturating_sub(1),
-            Some(Role::Job) if !is_parent_counted() => young.saturating_add(1),
-            Some(Role::Job | Role::Other) | None => young,
+        let of_parent = self.sampler.runnable(|pid| Some(pid) == parent);
+        let (running, young) = match (asker.map(|asker| asker.role), of_parent) {
+            // Its parent has yet to get to its wait.
+            (Some(Role::Step), (1.., _)) => (running.saturating_sub(1), young),
+            // Or may be one of these, and waits for it.
+            (Some(Role::Step), _) => (running, young.saturating_sub(1)),
+            (Some(Role::Job), (0, 0)) => (running, young.saturating_add(1)),
+            _ => (running, young),
         };
         let questions = mesh.calls_taken(Topic::Files) + mesh.calls_taken(Topic::Volumes);
         let serving = serving_programs(self.serving.rate(questions, now), sample.cpus_centi);

@@ -202,6 +202,22 @@ async fn small_differences_are_left_to_new_programs() {
 }
 
 #[tokio::test]
+async fn an_only_child_does_not_flee_from_a_parent_that_has_yet_to_wait() {
+    let segment = Segment::new(3);
+    let processes = [1, 0, 0].map(Processes::running);
+    let (loads, runtimes) = start(&segment, processes.each_ref().map(Processes::config)).await;
+    let is_staying = |brood| {
+        let (role, parent_host_pid) = (Role::among(brood), Some(1_000_001));
+        let program = Program { role, parent_host_pid, ..Program::default() };
+        loads[0].1.place_now(Wish::Best, &program).node == NodeId(1)
+    };
+    // In this order: who stays counts for the next.
+    let stay = [2, 1].map(is_staying);
+    runtimes.into_iter().for_each(Runtime::shutdown_background);
+    assert_eq!(stay, [false, true]);
+}
+
+#[tokio::test]
 async fn a_crowd_is_shared_out_without_a_question_for_each() {
     let segment = Segment::new(3);
     let processes = [40, 0, 0].map(Processes::running);
