@@ -13,6 +13,8 @@
 //! Owns: the table of holdings. Refuses: waiting; the driver waits for the acknowledgements.
 //! Invariant: no holding is empty, and a node that is gone holds nothing.
 
+mod rights;
+
 use crate::{by_node::ByNode, names::LentNames, pending::Pending};
 use alloc::{
     collections::{BTreeMap, BTreeSet},
@@ -50,6 +52,9 @@ struct Holding {
     pages: bool,
     attr: Attributes,
     listing: bool,
+    /// An entry has changed since it was listed, so that the next time of change which its kernel hears ends the listing.
+    #[serde(skip)]
+    is_outdated: bool,
 }
 
 /// Which of an inode's a node may keep.
@@ -233,14 +238,6 @@ impl Holders {
         self.inodes.entry(ino).or_default().obtain(node).attr = Attributes::All;
     }
 
-    /// The same of a directory, whose entries may change without a word to that node, unless it holds more already.
-    pub fn lend_rights(&mut self, dir: Ino, node: NodeId) {
-        let holding = self.inodes.entry(dir).or_default().obtain(node);
-        if holding.attr == Attributes::None {
-            holding.attr = Attributes::Rights;
-        }
-    }
-
     /// Whether `node` may keep all attributes of `ino`.
     #[must_use]
     pub fn has_attr(&self, ino: Ino, node: NodeId) -> bool {
@@ -333,18 +330,21 @@ impl Holders {
     /// Notes that `node` was told entries of `dir`. It keeps them for as long as the directory's time of change is the
     /// same, which it has to know for that.
     pub fn listed(&mut self, dir: Ino, node: NodeId) {
-        self.inodes.entry(dir).or_default().obtain(node).listing = true;
+        let holding = self.inodes.entry(dir).or_default().obtain(node);
+        (holding.listing, holding.is_outdated) = (true, false);
+        if holding.attr == Attributes::Rights {
+            holding.attr = Attributes::All;
+        }
     }
 
     /// The listing of `dir` may be another one though the directory's time of change does not tell: whoever
     /// keeps it is to forget it, the node that caused that, too.
     pub fn changed_listing(&mut self, dir: Ino) -> Vec<(NodeId, Recall)> {
-        self.take_back(
-            dir,
-            None,
-            |holding| core::mem::take(&mut holding.listing),
-            Recall::Listing(dir),
-        )
+        let take = |holding: &mut Holding| {
+            holding.is_outdated = false;
+            core::mem::take(&mut holding.listing)
+        };
+        self.take_back(dir, None, take, Recall::Listing(dir))
     }
 
     /// The same after a change of a name by `by`, whose kernel knows.
@@ -446,12 +446,6 @@ impl Holders {
     /// Attributes of `ino` were changed by `by`, whose kernel knows.
     pub fn changed_attr(&mut self, ino: Ino, by: NodeId) -> Vec<(NodeId, Recall)> {
         self.take_back(ino, Some(by), Holding::take_attr, Recall::Attr(ino))
-    }
-
-    /// The same by a change of the entries of `dir`: who holds only its [rights](Holders::lend_rights) is not told.
-    pub fn changed_times(&mut self, dir: Ino, by: NodeId) -> Vec<(NodeId, Recall)> {
-        let take = |holding: &mut Holding| holding.attr == Attributes::All && holding.take_attr();
-        self.take_back(dir, Some(by), take, Recall::Attr(dir))
     }
 
     /// Privileges of `ino` went with a change of its data: no kernel knows, the writer's neither.
@@ -575,25 +569,6 @@ mod tests {
     const A: NodeId = NodeId(1);
     const B: NodeId = NodeId(2);
     const F: Ino = Ino(9);
-
-    #[test]
-    fn rights_outlast_changes_of_entries_and_no_others() {
-        let mut holders = Holders::default();
-        holders.lend_rights(F, A);
-        assert_eq!(holders.changed_times(F, B), []);
-        assert!(holders.is_known_elsewhere(F, B) && !holders.has_attr(F, A));
-        assert_eq!(holders.before_handing(F, B), [(A, Recall::Attr(F))]);
-        assert_eq!(holders.changed_attr(F, B), [(A, Recall::Attr(F))]);
-
-        let mut holders = Holders::default();
-        holders.lend_attr(F, A);
-        holders.lend_rights(F, A);
-        assert_eq!(holders.changed_times(F, B), [(A, Recall::Attr(F))]);
-        holders.lend_rights(F, A);
-        assert_eq!(holders.changed_times(F, B), [(A, Recall::Attr(F))], "that one is not over");
-        holders.recalled(&[(A, Recall::Attr(F))], holders.turn());
-        assert_eq!(holders.changed_times(F, B), []);
-    }
 
     #[test]
     fn readers_elsewhere_are_recalled_even_after_they_closed() {

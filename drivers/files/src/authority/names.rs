@@ -64,8 +64,6 @@ impl Ask<'_> {
         let reply = self.with_state(|state| {
             let (entries, end) = state.tree.readdir(ino, after, size)?;
             state.holders.listed(ino, self.from);
-            // Its kernel keeps the listing until it hears of another time.
-            state.holders.lend_attr(ino, self.from);
             let lease = self.authority.is_tree() && state.tree.lends_listing(ino, end);
             Ok(FileReply::Entries { entries, end, lease })
         })?;

@@ -76,6 +76,11 @@ for turn in range(2):
         was_whole = f"listed{turn}{again}4".encode() in listing()
         elsewhere(f"os.mkdir('busy/after{turn}{again}')")
         print("listed", was_whole, f"after{turn}{again}".encode() in listing())
+    # Recalls that leave the time, and so the listing.
+    for _ in range(4):
+        elsewhere("os.chmod('busy', 0o777)"), os.access("busy/file", os.R_OK)
+    elsewhere(f"os.mkdir('busy/late{turn}')")
+    print("late", f"late{turn}".encode() in listing())
     pass_through(f"closed{turn}"), elsewhere("os.chmod('busy', 0o700)")
     os.seteuid(USER), print(outcome(os.open, "busy/file", os.O_RDONLY)), os.seteuid(0)
     elsewhere("os.chmod('busy', 0o777)")
