@@ -180,6 +180,9 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("a_folder_that_is_passed_through_shows_its_changes", |lab| {
         same_here(lab, include_str!("passed.py"), "")
     }),
+    Scenario::long("a_folder_is_changed_and_passed_through_by_chance", |lab| {
+        same_here(lab, include_str!("trodden.py"), "4x20000")
+    }),
     Scenario::new("masters_hang_up_from_afar", |lab| overlooked(lab, "deserted")),
     Scenario::long("streams_end_for_who_blocks", |lab| ends(lab, "blocking")),
     Scenario::long("streams_end_for_who_polls", |lab| ends(lab, "levels")),
