@@ -8,7 +8,7 @@
 //!  all is lent ──recalled, and once more──► a passage ──some answers in a row are the same──► all is lent
 //! ```
 //!
-//! Invariant: no question about a passage is answered by this node.
+//! Invariant: this node answers no question by attributes of which only the rights are lent.
 
 use dunix_ids::Ino;
 use dunix_wire::files::Time;
