@@ -159,24 +159,22 @@ pub(crate) fn fstatat(dir: u64, path: u64, flags: u64) -> Result<Stat, Errno> {
 /// Devices, inode and type of a descriptor's file, for which no file system is asked. fstatat(2) of a descriptor may ignore that wish.
 pub(crate) fn identity(fd: u64) -> Result<Stat, Errno> {
     const TYPE_AND_INODE: u64 = 0x101;
-    // `struct statx`
-    let mut words = [0u64; 32];
-    let args = [
-        fd,
-        c"".as_ptr() as u64,
-        AT_EMPTY_PATH | AT_STATX_DONT_SYNC,
-        TYPE_AND_INODE,
-        words.as_mut_ptr() as u64,
-        0,
-    ];
+    let mut words = [0; 32];
+    let flags = AT_EMPTY_PATH | AT_STATX_DONT_SYNC;
+    statx(fd, c"".as_ptr() as u64, flags, TYPE_AND_INODE, &mut words)?;
+    Ok(Stat::of_extended(&words))
+}
+
+/// statx(2) of a path that the kernel reads at this address; `to` is the structure.
+pub(crate) fn statx(
+    folder: u64,
+    path: u64,
+    flags: u64,
+    wanted: u64,
+    to: &mut [u64; 32],
+) -> Result<(), Errno> {
     // SAFETY: the kernel reads the path, and writes the structure only.
-    unsafe { call(nr::STATX, args) }?;
-    let mut stat = Stat::default();
-    let device =
-        |word: u64| dunix_guest_abi::arena::join_device(uint_arg(word), uint_arg(word >> 32));
-    (stat.rdev, stat.dev) = (u64::from(device(words[16])), u64::from(device(words[17])));
-    (stat.ino, stat.mode) = (words[4], uint_arg(words[3] >> 32));
-    Ok(stat)
+    unsafe { call(nr::STATX, [folder, path, flags, wanted, to.as_mut_ptr() as u64, 0]) }.map(drop)
 }
 
 pub(crate) fn pread(fd: i32, to: &mut [u8], offset: u64) -> Result<usize, Errno> {

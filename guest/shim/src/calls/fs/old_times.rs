@@ -60,9 +60,7 @@ pub(crate) fn fstat(fd: u64) -> Result<Stat, Errno> {
 #[inline(never)] // Its room would be on the stack of every call.
 fn fstat_again(fd: u64) -> Result<Stat, Errno> {
     let (mut words, flags) = ([0; 32], AT_EMPTY_PATH | AT_STATX_FORCE_SYNC);
-    let args = [fd, c"".as_ptr() as u64, flags, BASIC, (&raw mut words) as u64, 0];
-    // SAFETY: the kernel reads the path, and writes the structure only.
-    unsafe { host::call(nr::STATX, args) }?;
+    host::statx(fd, c"".as_ptr() as u64, flags, BASIC, &mut words)?;
     unmark(&mut words);
     Ok(Stat::of_extended(&words))
 }

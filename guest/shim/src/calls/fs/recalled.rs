@@ -67,9 +67,5 @@ fn look_at(place: Place, args: [u64; 6]) -> bool {
 
 #[inline(never)] // Its room would be on the stack of every call.
 fn look(folder: u64, path: u64, flags: u64) -> bool {
-    // `struct statx`
-    let mut words = [0u64; 32];
-    let args = [folder, path, flags, MODE_LINKS_AND_OWNER, words.as_mut_ptr() as u64, 0];
-    // SAFETY: the kernel reads the path, and writes the structure only.
-    unsafe { host::call(nr::STATX, args) }.is_ok()
+    host::statx(folder, path, flags, MODE_LINKS_AND_OWNER, &mut [0; 32]).is_ok()
 }
