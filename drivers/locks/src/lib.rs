@@ -675,6 +675,9 @@ impl Handler for Locks {
                 if self.0.me == self.0.mesh.founder() && authority::is_sound(from, &lock) =>
             {
                 self.0.runtime.spawn(cause::carry(async move {
+                    if wish == LockWish::Try {
+                        moving::hold_back_for_a_test().await;
+                    }
                     reply.send(dunix_wire::encode(
                         &locks.decide(from, ino, lock, wish, is_bare).await,
                     ));

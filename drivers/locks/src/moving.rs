@@ -16,9 +16,10 @@ use crate::{Call, Locks, list};
 use dunix_ids::{Ino, Pid};
 use dunix_wire::locks::{Lock, LockCall, LockKind, LockNotice, LockOwner, LockReply, LockWish};
 use std::{
-    sync::{Arc, atomic::Ordering},
+    sync::{Arc, LazyLock, atomic::Ordering},
     time::Duration,
 };
+use tokio::sync::watch;
 
 /// How long somebody waits at most for a process that leaves with a lock; then the kernel has the word.
 const LEAVING_WAIT: Duration = Duration::from_secs(2);
@@ -137,6 +138,16 @@ impl Locks {
 
     pub(crate) fn number_call(&self) -> Call {
         Call::Here(self.0.calls.fetch_add(1, Ordering::Relaxed))
+    }
+}
+
+/// The [fault point](dunix_linux::fault) `tries.paired`: the authority does not decide the first try until a second one has come.
+pub(crate) async fn hold_back_for_a_test() {
+    static TRIES: LazyLock<watch::Sender<u64>> = LazyLock::new(|| watch::Sender::new(0));
+    if dunix_linux::fault::is_at("tries.paired") {
+        TRIES.send_modify(|tries| *tries += 1);
+        // The sender is never dropped.
+        let _ = TRIES.subscribe().wait_for(|tries| *tries >= 2).await;
     }
 }
 

@@ -13,9 +13,20 @@ pub const VARIABLE: &str = "DUNIX_FAULT";
 /// Longer than it takes until others take a silent node for dead.
 const PAUSE: Duration = Duration::from_secs(15);
 
+static WANTED: LazyLock<Option<String>> = LazyLock::new(|| std::env::var(VARIABLE).ok());
+
+/// Whether this is the point, for one that has a fault of its own kind. Says so then.
+#[must_use]
+pub fn is_at(point: &str) -> bool {
+    let is_there = WANTED.as_deref() == Some(point);
+    if is_there {
+        eprintln!("dunix: {VARIABLE}: at {point}");
+    }
+    is_there
+}
+
 /// Has the fault, if its point is `name.when`.
 pub fn reach(name: &str, when: &str) {
-    static WANTED: LazyLock<Option<String>> = LazyLock::new(|| std::env::var(VARIABLE).ok());
     static STANDING: Mutex<()> = Mutex::new(());
     static STOPPED: Once = Once::new();
     let Some(wanted) = WANTED.as_deref() else { return };

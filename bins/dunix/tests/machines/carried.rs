@@ -31,29 +31,19 @@ except BlockingIOError: print('taken')
 fn a_move_that_was_given_up_takes_no_lock_from_the_next() {
     let link = Link::new(3);
     let keys = Keys::new("relocked", 3);
-    let [one, two, three] = [1, 2, 3].map(|node| up(&link, &keys, node));
+    let mut one = start_with_fault(&link, &keys, 1, "tries.paired");
+    one.wait_until_says(UP);
+    let [two, three] = [2, 3].map(|node| up(&link, &keys, node));
     one.dunix(&["run", "--local", "--", "touch", "/tmp/dunix-test.carried"]);
     let mut holder = python(&one, "n2", HOLDS);
     let said = first_line(&mut holder);
     let pid = said.trim();
-    // From now on the target opens its files without the founder.
-    one.dunix(&["move", pid, "n3"]);
-    one.dunix(&["move", pid, "n2"]);
-    let has_copy = || three.has_open("/tmp/dunix-test.carried");
-    wait_until("it has left", || !has_copy());
-    let move_on = || {
-        let moving = two.command(&["move", pid, "n3"]).stdout(Stdio::null()).spawn();
-        wait_until("the target is about to lock", has_copy);
-        moving.expect("nsenter runs")
-    };
-    one.signal_daemon(Signal::STOP);
-    let mut first = move_on();
+    let mut first = two.command(&["move", pid, "n3"]).spawn().expect("nsenter runs");
+    one.wait_until_prints(&["logs", "--node", "n1"], |said| said.contains("at tries.paired"));
     kill_process(Pid::from_child(&first), Signal::INT).expect("alive");
     assert!(!first.wait().expect("wait").success());
-    wait_until("it is given up", || !has_copy());
-    let mut second = move_on();
-    one.signal_daemon(Signal::CONT);
-    assert!(second.wait().expect("wait").success());
+    wait_until("it is given up", || !three.has_open("/tmp/dunix-test.carried"));
+    two.dunix(&["move", pid, "n3"]);
     let tried = one.dunix(&["run", "--local", "--", "/usr/bin/python3", "-c", TRIES]);
     assert_eq!(tried, "taken\n");
     drop(holder.stdin.take());

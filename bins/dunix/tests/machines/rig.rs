@@ -258,11 +258,11 @@ impl Machine {
         Machine { node, said }
     }
 
-    /// Reads what the node says until it says this. It ends, and with it this wait, when it gives up.
+    /// Reads what the node says until it says this. It ends when it gives up, which may take longer than other waits.
     pub(crate) fn wait_until_says(&mut self, text: &str) {
         let mut said = String::new();
         while !said.contains(text) {
-            match self.said.recv() {
+            match self.said.recv_timeout(5 * PATIENCE) {
                 Ok(line) => said += &line,
                 Err(_) => panic!("it never says {text:?}: {said}"),
             }
