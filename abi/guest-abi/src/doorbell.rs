@@ -433,6 +433,8 @@ pub const DEAF_TO_TTOU: u64 = 2;
 pub const AS_ONE: u64 = 4;
 /// In [`RemoteCall::marks`]: the caller has just been told [`REMOTE_UNLOADED`], so that a fault is `EFAULT` now.
 pub const LOADED: u64 = 8;
+/// The bits of [`RemoteCall::marks`] from this one on, unless they are 0: only so many further bytes of the buffers can be used.
+pub const USABLE_SHIFT: u32 = 32;
 /// The answer of [`OP_REMOTE`] and [`OP_TERMINAL`] when a background process uses a terminal elsewhere: its group has been signalled as by
 /// [`OP_BACKGROUND`], and it makes the call again. No errno that a program sees has this number.
 pub const REMOTE_BACKGROUND: i64 = -512;
@@ -711,7 +713,7 @@ pub struct RemoteCall {
     /// The call's further arguments, as the guest gave them. For poll: the events asked for; the
     /// result is the events found.
     pub args: [u64; 5],
-    /// `DEAF_*` bits, [`AS_ONE`] and [`LOADED`].
+    /// `DEAF_*` bits, [`AS_ONE`], [`LOADED`], and a count behind [`USABLE_SHIFT`].
     pub marks: u64,
     /// Bytes of a read or write that are done already: the call is about the rest. A call may come
     /// short at any length.

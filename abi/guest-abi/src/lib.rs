@@ -26,4 +26,4 @@ pub mod tree;
 pub const PTS_MAJOR: u32 = 136;
 
 /// The version of everything in this crate; shim and daemon refuse each other if it differs.
-pub const ABI_VERSION: u32 = 51;
+pub const ABI_VERSION: u32 = 52;

@@ -24,7 +24,9 @@ pub const SOCK_DGRAM: u32 = 2;
 pub const SOCK_SEQPACKET: u32 = 5;
 
 // Flags of send(2) and recv(2).
+pub const MSG_OOB: u64 = 1;
 pub const MSG_PEEK: u64 = 2;
+pub const MSG_TRUNC: u64 = 0x20;
 pub const MSG_DONTWAIT: u64 = 0x40;
 pub const MSG_WAITALL: u64 = 0x100;
 pub const MSG_ERRQUEUE: u64 = 0x2000;

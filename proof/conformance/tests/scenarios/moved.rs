@@ -145,6 +145,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("long_reads_and_writes_are_whole", |lab| overlooked(lab, "long")),
     Scenario::new("long_datagrams_are_whole", |lab| sockets(lab, "wide")),
     Scenario::new("files_elsewhere_keep_to_the_limit", |lab| overlooked(lab, "limited")),
+    Scenario::new("faulty_buffers_lose_no_bytes", |lab| overlooked(lab, "faulty")),
     Scenario::new("status_has_all_groups", |lab| overlooked(lab, "member")),
     Scenario::new("sockets_elsewhere_know_their_user", |lab| sockets(lab, "known")),
     Scenario::new("connections_wait_for_a_descriptor", |lab| sockets(lab, "full")),

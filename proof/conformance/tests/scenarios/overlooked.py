@@ -359,6 +359,37 @@ def limited():
             print([outcome(call, file, *arguments) for call, *arguments in calls], len(signals))
 
 
+def faulty():
+    """read(2), write(2), EFAULT: a buffer that ends early makes a short count, and a read that fails leaves its bytes."""
+    libc, PAGE = ctypes.CDLL(None, use_errno=True), mmap.PAGESIZE
+    def call(name, *words):
+        result = getattr(libc, name)(*map(ctypes.c_long, words))
+        return result if result >= 0 else os.strerror(ctypes.get_errno())
+    files = [os.memfd_create("m"), os.open("shared", os.O_RDWR | os.O_CREAT)]
+    (source, sink), (near, far), letters = os.pipe(), socket.socketpair(), socket.socketpair(type=socket.SOCK_DGRAM)
+    memory = mmap.mmap(-1, 103 * PAGE, mmap.MAP_PRIVATE)
+    start = ctypes.addressof(ctypes.c_char.from_buffer(memory))
+    end, constant = start + 100 * PAGE, start + 102 * PAGE
+    call("mprotect", end, 2 * PAGE, 0), call("mprotect", constant, PAGE, mmap.PROT_READ)
+    vector = (ctypes.c_long * 6)(start, 5, end - 64, 200, start, 5)
+    with away():
+        for file in files:
+            print([call("write", file, at, count) for at, count in [(end, 1), (end - PAGE, 2 * PAGE), (start, 101 * PAGE)]], call("read", file, 0, 1), os.lseek(file, 0, 0))
+            print([call("read", file, at, count) for at, count in [(0, 1), (constant, 1), (end - 64, 200), (start, 101 * PAGE)]], os.lseek(file, 0, os.SEEK_CUR))
+            print(call("readv", file, ctypes.addressof(vector), 3), call("pread", file, end - 64, 200, 0), call("pread", file, end, 1, 0), os.lseek(file, 0, os.SEEK_CUR))
+        print(call("write", sink, end - 9, 99), call("write", sink, end - PAGE - 9, 2 * PAGE), len(os.read(source, 3 * PAGE)), call("read", sink, 0, 1))
+        for reader, writer in (source, sink), (near.fileno(), far.fileno()):
+            threading.Timer(0.1, os.write, (writer, b"late")).start()
+            print(call("read", reader, 0, 9), call("read", reader, constant, 9), call("read", reader, end - 9, 99), ctypes.string_at(end - 9, 4))
+            # Linux says EFAULT, or gives a part.
+            os.write(writer, bytes(99))
+            print(libc.read(reader, ctypes.c_long(end - 9), 99) in (-1, 9) and len(os.read(reader, 999)) in (90, 99))
+            os.set_blocking(reader, False), print(call("read", reader, 0, 1))
+        far.shutdown(socket.SHUT_WR), print(call("recv", near.fileno(), 0, 1, 0))
+        letters[0].send(bytes(99)), letters[0].send(b"next")
+        print(call("recv", letters[1].fileno(), end - 9, 99, 0), letters[1].recv(999))
+
+
 def member():
     """proc_pid_status(5): all of it, whatever the number of groups."""
     os.setgroups(range(10_000, 12_000))

@@ -3,6 +3,8 @@ import mmap, shutil, socket, struct, sys, threading, time
 from nodes import IS_FABRIC, SHIM, away, become, outcome, ring
 
 CALLERS, NEW_USERS_AND_MOUNTS = 4, 0x1002_0000
+# The shim waits for the first and the last page of a buffer by itself, so the withheld one lies between.
+AROUND, moved = PAGE + 2, []
 
 def own_mounts():
     if IS_FABRIC: become()
@@ -26,7 +28,7 @@ def on_its_way():
 def withheld(call):
     """The node goes on while the page is withheld, and the call when it comes."""
     server, page, gives = on_its_way()
-    (caller := threading.Thread(target=call, args=([page],))).start()
+    (caller := threading.Thread(target=call, args=([before(page, b'f')[1][:AROUND]],))).start()
     yield caller.join(.02)
     os.write(gives, b'!'), caller.join()
     yield os.kill(server, signal.SIGKILL), os.waitpid(server, 0)
@@ -37,26 +39,28 @@ def all_withheld(call):
 
 def writes():
     all_withheld(lambda pages: os.writev(pipe[1], pages))
-    assert os.read(pipe[0], 99) == b'f' * CALLERS
+    assert os.read(pipe[0], 9 * PAGE) == b'f' * AROUND * CALLERS
 
 def reads():
-    os.write(pipe[1], b'x' * CALLERS), (got := [])
+    os.write(pipe[1], b'x' * AROUND * CALLERS), (got := [])
     all_withheld(lambda pages: got.append((os.readv(pipe[0], pages), bytes(pages[0]))))
-    assert got == [(1, b'x')] * CALLERS
+    assert got == [(AROUND, b'x' * AROUND)] * CALLERS
 
 def address(data): return ctypes.addressof(ctypes.c_char.from_buffer(data))
 
 def before(page, data):
-    """Puts a file that ends with `data` before a withheld page. Returns it, the memory from `data` on, and what waits until an access to that has begun."""
+    """Puts a withheld page into a file's mapping, behind two that end with `data`. Returns the file, the memory from `data` on, and what waits until the second is touched."""
     MOVE_THERE, PRESENT, long = 3, 0x80, ctypes.c_long
-    os.write(file := os.memfd_create('before', 0), data.rjust(PAGE) + bytes(PAGE))
-    room, pages = mmap.mmap(file, 2 * PAGE), os.open('/proc/self/pagemap', os.O_RDONLY)
-    ctypes.CDLL(None).mremap(long(address(page)), PAGE, PAGE, MOVE_THERE, long(address(room) + PAGE))
-    def is_touched(): return os.pread(pages, 8, address(room) // PAGE * 8)[7] & PRESENT
+    os.write(file := os.memfd_create('before', 0), data.rjust(2 * PAGE) + b'f' * 2 * PAGE)
+    room, pages = mmap.mmap(file, 4 * PAGE), os.open('/proc/self/pagemap', os.O_RDONLY)
+    ctypes.CDLL(None).mremap(long(address(page)), PAGE, PAGE, MOVE_THERE, long(address(room) + 2 * PAGE))
+    # Its object would unmap what has its former place.
+    moved.append(page)
+    def is_touched(): return os.pread(pages, 8, (address(room) // PAGE + 1) * 8)[7] & PRESENT
     def until_touched():
         while not is_touched(): time.sleep(.001)
     assert not is_touched()
-    return file, memoryview(room)[PAGE - len(data):], until_touched
+    return file, memoryview(room)[2 * PAGE - len(data):], until_touched
 
 def replaced():
     """The rest of a read whose page comes after an execve(2) does not reach the new program."""
@@ -64,18 +68,18 @@ def replaced():
 ctypes.CDLL(None).mmap(ctypes.c_long(1 << 40), 4096, 3, 0x100022, -1, ctypes.c_long(0))
 own = (ctypes.c_char * 1).from_address(1 << 40)
 """
-    exec(MAPS, made := {}), os.write(pipe[1], b'..xxx')
+    exec(MAPS, made := {}), os.write(pipe[1], b'..' + b'x' * (PAGE + AROUND + 1))
     server, page, gives = on_its_way()
-    file, memory, until_touched = before(page, b'-')
+    file, memory, until_touched = before(page, bytes(PAGE + 1))
     # The first part shows when the daemon goes on. Nothing shows that it leaves the second out, but it answers later calls.
     looks = f"""os.write({gives}, b'!')
-while os.pread({file}, 1, {PAGE - 1}) != b'x': time.sleep(.001)
+while os.pread({file}, 1, {2 * PAGE - 1}) != b'x': time.sleep(.001)
 for _ in range(20): os.write({other[1]}, b'.'), os.read({other[0]}, 1)
 os.kill({server}, 9), os._exit(own.raw[0])"""
     for fd in gives, *other: os.set_inheritable(fd, True)
     threading.Thread(target=lambda: until_touched() or os.execv(sys.executable, ['python3', '-c', MAPS + looks])).start()
     # The first calls of a process take longer, and go another way.
-    os.read(pipe[0], 1), os.read(pipe[0], 1), os.readv(pipe[0], [memory[:2], made['own']]), os._exit(1)
+    os.read(pipe[0], 1), os.read(pipe[0], 1), os.readv(pipe[0], [memory[:PAGE + AROUND], made['own']]), os._exit(1)
 
 def unloaded():
     """No page is there before its call."""

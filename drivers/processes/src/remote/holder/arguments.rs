@@ -1,7 +1,9 @@
 //! Holder: what a call of a guest is about, read from its memory, and its outcome written there.
 
 use crate::remote::home::execute::{INOTIFY_ADD_WATCH, PIDFD_OPEN, READLINK, TEE};
-use dunix_guest_abi::doorbell::{AS_ONE, ON_THREAD, PATH_BYTES, REMOTE_BYTES_MAX, RemoteCall};
+use dunix_guest_abi::doorbell::{
+    AS_ONE, ON_THREAD, PATH_BYTES, REMOTE_BYTES_MAX, RemoteCall, USABLE_SHIFT,
+};
 use dunix_linux::guest_memory::GuestMemory;
 use dunix_linux::messages::{ADDRESS_BYTES_MAX, CONTROL_BYTES_MAX, Control, DESCRIPTORS_MAX};
 use dunix_linux::plain_calls::{self, Role, Size};
@@ -180,7 +182,11 @@ fn buffers(memory: &GuestMemory, asked: &RemoteCall) -> Result<Vec<Piece>> {
         }
         _ => pieces(memory, first, second)?,
     };
-    Ok(remaining(all, asked.done))
+    let rest = remaining(all, asked.done);
+    Ok(match asked.marks >> USABLE_SHIFT {
+        0 => rest,
+        usable => beginning(rest, usable),
+    })
 }
 
 /// Among the flags of preadv2(2) and pwritev2(2).
@@ -387,6 +393,16 @@ fn remaining(pieces: Vec<Piece>, mut done: u64) -> Vec<Piece> {
         [address.wrapping_add(skipped), bytes - skipped]
     };
     pieces.into_iter().map(rest).filter(|piece| piece[1] > 0).collect()
+}
+
+/// The first `room` bytes of pieces.
+fn beginning(pieces: Vec<Piece>, mut room: u64) -> Vec<Piece> {
+    let part = |[address, bytes]: Piece| {
+        let taken = room.min(bytes);
+        room -= taken;
+        (taken > 0).then_some([address, taken])
+    };
+    pieces.into_iter().map_while(part).collect()
 }
 
 fn bytes_in(pieces: &[Piece]) -> u64 {

@@ -1,5 +1,6 @@
 //! Calls on descriptors whose object lives at another node: the home executes them (`OP_REMOTE`).
 
+use super::buffers::Room;
 use super::epoll::Watches;
 use super::{buffers, descriptor, file_limit, terminal};
 use crate::arch::frame::Context;
@@ -22,7 +23,7 @@ use core::sync::atomic::Ordering;
 use dunix_guest_abi::doorbell::{
     ACCEPTED_RELAYED, AS_ONE, CONNECTED_ITSELF, GO_HOME, ON_THREAD, OP_REMOTE, OP_REMOTE_CANCEL,
     REMOTE_ANEW, REMOTE_BACKGROUND, REMOTE_BYTES_MAX, REMOTE_NOT, REMOTE_OWN_PIPE,
-    REMOTE_OWN_SOCKET, RemoteCall,
+    REMOTE_OWN_SOCKET, RemoteCall, USABLE_SHIFT,
 };
 use dunix_guest_abi::signal::SI_USER;
 use dunix_shim_core::fcntl::{
@@ -150,9 +151,15 @@ pub(crate) fn attempt(thread: &Thread, mask: SigSet, number: u64, args: [u64; 6]
     if wanted > Some(REMOTE_BYTES_MAX) && has_messages(thread, args[0]) {
         call.marks |= AS_ONE;
     }
-    let mut done = 0;
+    let (mut done, marks) = (0, call.marks);
     let result = loop {
         call.done = done;
+        call.marks = match buffers::room(thread, mask, number, &args, done) {
+            Room::All => marks,
+            Room::Part(bytes) => marks | bytes << USABLE_SHIFT,
+            Room::Refused(_) if done > 0 => break done.cast_signed(),
+            Room::Refused(result) => break result,
+        };
         let result = match call.ask_home(thread, mask) {
             Outcome::Done(result) => result,
             // By a stop, of which the daemon may have heard late.
@@ -517,7 +524,7 @@ fn raises_sigpipe(number: u64, args: &[u64; 6]) -> bool {
 }
 
 /// Whether a descriptor is a socket that is no stream: Linux raises no SIGPIPE for those.
-fn has_messages(thread: &Thread, fd: u64) -> bool {
+pub(super) fn has_messages(thread: &Thread, fd: u64) -> bool {
     timeouts::option(thread, fd, SO_TYPE).is_some_and(|kind: u32| kind != SOCK_STREAM)
 }
 

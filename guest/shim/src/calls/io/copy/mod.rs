@@ -31,6 +31,23 @@ pub(super) const SPLICE_F_NONBLOCK: u64 = 2;
 /// All flags of splice(2).
 pub(super) const SPLICE_F_ALL: u64 = 0xf;
 
+/// The result of a read of a file or a stream into memory that is not there, which leaves the bytes where they are. `None`: none are coming,
+/// so that the read itself can tell why.
+pub(super) fn read_into_nothing(
+    thread: &Thread,
+    mask: SigSet,
+    fd: u64,
+    waits: bool,
+) -> Option<i64> {
+    let (from, flags) = (Place { thread, fd, at: 0 }, if waits { 0 } else { SPLICE_F_NONBLOCK });
+    // A listener is refused, however long it has no client.
+    from.unread()?;
+    match from.flags(O_WRONLY).and_then(|_| from.wait(mask, poll::POLLIN, flags)) {
+        Ok(_) => (from.unread()? > 0).then_some(Errno::EFAULT.as_result()),
+        Err(result) => Some(result),
+    }
+}
+
 /// The result of sendfile(2), splice(2), copy_file_range(2), vmsplice(2) or tee(2) if one of its descriptors lives at another node.
 pub(crate) fn between(thread: &Thread, mask: SigSet, number: u64, args: [u64; 6]) -> Option<i64> {
     let descriptors = match number {

@@ -110,9 +110,14 @@ impl Place<'_> {
 
     /// How much a pipe of this size takes at most, now that it can be written to.
     pub(super) fn free(self, size: u64) -> u64 {
-        let mut queued = u32::MAX;
-        self.insist(nr::IOCTL, [FIONREAD.into(), &raw mut queued as u64, 0, 0, 0]);
-        size.saturating_sub(core::hint::black_box(queued).into()).max(PIPE_BUF)
+        size.saturating_sub(self.unread().unwrap_or(size)).max(PIPE_BUF)
+    }
+
+    /// How many bytes it has to be read, if it tells.
+    pub(super) fn unread(self) -> Option<u64> {
+        let mut queued = 0_u32;
+        let asked = self.insist(nr::IOCTL, [FIONREAD.into(), &raw mut queued as u64, 0, 0, 0]);
+        (asked == 0).then(|| core::hint::black_box(queued).into())
     }
 
     /// How many bytes it surely takes without a wait for its reader, now that it can be written to. `size`: as a pipe.
