@@ -12,7 +12,8 @@ use dunix_guest_abi::layout;
 use dunix_shim_core::memory::MADV_POPULATE_WRITE;
 use dunix_shim_core::{Errno, nr};
 
-const PAGE_BYTES: u64 = 4096;
+/// Of one page.
+pub(crate) const PAGE_BYTES: u64 = 4096;
 
 /// An address that the guest gave.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -4,7 +4,7 @@
 
 use super::{copy, remote};
 use crate::doorbell::ring_raw;
-use crate::guest::{self, GuestAddr};
+use crate::guest::{self, GuestAddr, PAGE_BYTES};
 use crate::host;
 use crate::thread::Thread;
 use dunix_guest_abi::doorbell::{LOADED, REMOTE_UNLOADED, RemoteCall};
@@ -18,7 +18,6 @@ use dunix_shim_core::{Errno, nr};
 
 /// Most bytes of one ring: the longest datagram.
 const BYTES_MAX: u64 = 1 << 20;
-const PAGE_BYTES: u64 = 4096;
 
 /// Rings about a call, and once more if its buffers have to be loaded first.
 ///
@@ -146,7 +145,8 @@ fn each_part(
 }
 
 fn populate(at: u64, bytes: u64) -> Result<(), Errno> {
-    let args = [at & !0xfff, (at & 0xfff) + bytes, MADV_POPULATE_READ.into(), 0, 0, 0];
+    let before = at % PAGE_BYTES;
+    let args = [at - before, before + bytes, MADV_POPULATE_READ.into(), 0, 0, 0];
     // SAFETY: changes no byte.
     unsafe { host::call(nr::MADVISE, args) }.map(drop)
 }
